@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 /// The cluster's recent activity.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Activity {
-    /// Oldest first. They begin at the leader's last start, or an hour ago.
+    /// The samples, oldest first. They begin at the leader's last start, or an hour ago.
     pub samples: Vec<ActivitySample>,
     /// The time between two samples.
     pub interval_ms: u32,
@@ -28,13 +28,13 @@ pub struct ActivitySample {
     pub backlog: u64,
     /// Number of dead letters.
     pub dead_letters: u64,
-    /// Number of those that are parked behind held keys.
+    /// Number of messages among `dead_letters` that are parked behind held keys.
     pub parked: u64,
     /// Estimated median time from ingest to acknowledgment; null if nothing was delivered.
     pub latency_p50_ms: Option<f64>,
-    /// Its 90th percentile.
+    /// Estimated 90th percentile of the time from ingest to acknowledgment.
     pub latency_p90_ms: Option<f64>,
-    /// Its 99th percentile.
+    /// Estimated 99th percentile of the time from ingest to acknowledgment.
     pub latency_p99_ms: Option<f64>,
 }
 

@@ -34,7 +34,7 @@ const PRINTED_MAX: usize = 20;
 pub struct Attention {
     /// The severity of the worst problem; null if there is none.
     pub severity: Option<Severity>,
-    /// Worst first: those of the cluster, and at most 100 of interfaces.
+    /// The problems of the cluster, and at most 100 problems of interfaces, worst first.
     pub problems: Vec<Problem>,
     /// Number of further problems, which are no worse than the listed ones.
     pub problems_omitted: u64,
@@ -51,11 +51,11 @@ pub struct Attention {
 pub struct Totals {
     /// Number of interfaces.
     pub interfaces: u64,
-    /// Number of those with a warning or a critical problem.
+    /// Number of interfaces with a warning or a critical problem.
     pub troubled: u64,
-    /// Number of paused ones.
+    /// Number of paused interfaces.
     pub paused: u64,
-    /// Number of draining ones.
+    /// Number of draining interfaces.
     pub draining: u64,
     /// Number of messages that are not released.
     pub unreleased: u64,
@@ -63,7 +63,7 @@ pub struct Totals {
     pub backlog: u64,
     /// Number of dead letters.
     pub dead_letters: u64,
-    /// Number of those that are parked behind held keys.
+    /// Number of messages among `dead_letters` that are parked behind held keys.
     pub parked: u64,
 }
 

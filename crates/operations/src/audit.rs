@@ -127,7 +127,7 @@ pub struct InterfaceReconciliation {
     counters: Vec<[(u64, u64); 2]>,
 }
 
-/// The account of one destination, in a list.
+/// The number of messages with each outcome, for one destination.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct AccountRow {
     /// Name of the interface.

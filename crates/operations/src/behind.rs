@@ -6,12 +6,12 @@ use utoipa::ToSchema;
 
 use crate::command::{about, option};
 
-/// The range in which a receiver lacks the messages that it was sent.
+/// The range of sequences that a receiver has lost after they were delivered.
 #[derive(Clone, Copy, Debug, Serialize, ToSchema)]
 pub struct Behind {
-    /// The first sequence.
+    /// The first sequence of the range.
     pub from_sequence: u64,
-    /// The last sequence.
+    /// The last sequence of the range.
     pub through_sequence: u64,
 }
 

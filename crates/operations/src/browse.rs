@@ -67,7 +67,7 @@ pub struct MessagePaging {
 #[derive(Debug, Default, Serialize, ToSchema)]
 #[schema(as = MessageList)]
 pub struct Page {
-    /// Newest first.
+    /// The matching messages, newest first.
     pub messages: Vec<ListedMessage>,
     /// The headers that the interfaces of these messages keep; at most 16.
     pub columns: Vec<Column>,
@@ -75,19 +75,19 @@ pub struct Page {
     pub older_cursor: String,
     /// The `cursor` for newer messages; empty at the start of the list. It may lead to an empty page.
     pub newer_cursor: String,
-    /// Empty unless the search stopped before the page was full: the `cursor` with which it continues.
+    /// If the search stopped before the page was full, the `cursor` with which it continues; otherwise empty.
     pub continue_cursor: String,
     /// Number of messages in the time range, whatever the other filters say.
     pub messages_total: u64,
-    /// How many of those were passed for this page.
+    /// Number of messages among `messages_total` that the search went through for this page, as a measure of progress.
     pub messages_passed: u64,
-    /// Number of matches on all pages, or, unless `matches_exact`, a lower bound of it.
+    /// Number of matches on all pages. This is a lower bound unless `matches_exact` is true.
     pub matches: u64,
     /// True if `matches` is exact.
     pub matches_exact: bool,
-    /// What could not be examined, at most one of each kind.
+    /// The messages that could not be examined, with at most one entry for each kind of reason.
     pub gaps: Vec<Gap>,
-    /// Says for people what could not be examined.
+    /// Human-readable descriptions of the messages that could not be examined.
     pub notes: Vec<String>,
     /// True if keys and headers are empty on some or all interfaces, because the caller may not see them.
     pub withheld: bool,

@@ -10,7 +10,7 @@ use crate::{time, word};
 /// One page of connected clients.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ClientList {
-    /// Workers first, then by name.
+    /// The clients: first workers and then consumers, each sorted by name.
     pub clients: Vec<Client>,
     /// Number of connected workers, on all pages.
     pub workers: u64,
@@ -25,7 +25,7 @@ pub struct ClientList {
 pub struct Client {
     /// `worker` or `consumer`.
     pub kind: String,
-    /// The name that it gave.
+    /// The name that the client gave when it connected.
     pub name: String,
     /// Its identity; empty without credentials.
     pub identity: String,
@@ -47,7 +47,7 @@ pub struct Client {
     pub draining: bool,
     /// Number of destinations that a consumer has subscribed to.
     pub subscriptions: u64,
-    /// Number of those whose grant it holds.
+    /// Number of destinations for which a consumer holds the grant, the exclusive right to receive messages.
     pub grants: u64,
 }
 

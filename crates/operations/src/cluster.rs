@@ -42,15 +42,16 @@ pub struct Status {
     pub incarnation: u32,
     /// Interfaces whose ingest or delivery is held since a restore.
     pub held_interfaces: u64,
-    /// True if a quorum confirms all this. Otherwise it is the latest knowledge of one node.
+    /// True if a quorum confirms this status. Otherwise the status is the latest knowledge of one node.
     pub confirmed: bool,
-    /// Number of the leader that a quorum knows; 0 for none.
+    /// The id of the leader that a quorum knows; 0 for none.
     pub leader_id: u64,
-    /// A leader that other nodes reach, and the machine that asks does not. Nothing is confirmed then.
+    /// The id of a leader that other nodes reach, but the machine that asked for the status does not. `confirmed` is
+    /// then false.
     pub unreachable_leader_id: Option<u64>,
-    /// How many failures the cluster tolerates; null unless it is confirmed.
+    /// How many failures the cluster tolerates; null unless `confirmed` is true.
     pub tolerance: Option<Tolerance>,
-    /// Number of the node whose view this is.
+    /// The id of the node whose view this status shows.
     pub told_by: u64,
     /// The Raft term.
     pub term: u64,
@@ -65,7 +66,7 @@ pub struct Status {
     pub level: Level,
     /// The members.
     pub nodes: Vec<Member>,
-    /// `None` without a `[backup]` section, or if the caller may not see it.
+    /// The status of backups; null without a `[backup]` section, or if the caller may not see it.
     pub backup: Option<Backups>,
     /// Problems that an operator should look at, with what to do.
     pub problems: Vec<String>,
@@ -82,9 +83,9 @@ pub struct Status {
 /// A comparison in which the states of a majority agreed.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Agreement {
-    /// The log index.
+    /// The log index at which the states were compared.
     pub index: u64,
-    /// How long ago that was.
+    /// Time since the comparison.
     pub age_ms: u64,
 }
 
@@ -114,10 +115,10 @@ pub struct Member {
     #[serde(flatten)]
     #[schema(value_type = Own)]
     pub own: Option<Own>,
-    /// Reason why it did not answer.
+    /// Why the node did not answer the status request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unreachable: Option<String>,
-    /// True if it did not answer, but responds to other nodes.
+    /// True if the node did not answer the status request, but responds to other nodes.
     pub reached_by_other_nodes: bool,
     /// Why it does not count toward the failures that the cluster tolerates, or would not as a voter.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -130,7 +131,7 @@ pub struct Member {
     /// True if it reaches voters that do not reach each other.
     #[serde(skip)]
     pub joins_split_voters: bool,
-    /// `None` if it did not answer, or does not show this to the caller.
+    /// The node's security settings; null if the node did not answer, or does not show them to the caller.
     pub security: Option<NodeSecurity>,
 }
 

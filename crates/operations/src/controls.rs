@@ -63,11 +63,11 @@ pub struct ControlSelection {
 /// The interfaces that would change.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct ControlPlan {
-    /// Identifies what was planned. A change that names it is refused if its own plan is another.
+    /// The id of the plan. A request with this `plan_id` is refused if it would do anything else.
     pub plan_id: String,
     /// The interfaces, by name.
     pub interfaces: Vec<PlannedControl>,
-    /// Number of selected interfaces that are in that state already.
+    /// Number of selected interfaces that are in the requested state already.
     pub unchanged: u64,
     /// Number of selected interfaces that keep a hold with another reason than the given one.
     pub held_otherwise: u64,
@@ -85,13 +85,13 @@ pub struct ControlPlan {
     pub busy: InterfaceNameSet,
 }
 
-/// An interface as it was read.
+/// An interface in a plan, with its state when the plan was made.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]
 pub struct PlannedControl {
     /// Name of the interface.
     pub interface: String,
-    /// The interface's id with the cluster's incarnation. A change that names it is refused once the interface has been
-    /// deleted and created again, or restored.
+    /// The interface's id with the cluster's incarnation. A request with this `instance` is refused once the interface
+    /// has been deleted and created again, or restored.
     pub instance: String,
     /// The destinations whose operator hold begins or ends.
     pub destinations: Vec<PlannedDestination>,
@@ -121,18 +121,18 @@ pub struct PlannedDestination {
     has_others: bool,
 }
 
-/// What became of a plan. `selected` is the sum of `changed`, `failed` and `unfinished`.
+/// The result of changing the planned interfaces. `selected` is the sum of `changed`, `failed` and `unfinished`.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]
 pub struct ControlOutcome {
     /// Number of interfaces in the plan.
     pub selected: u64,
-    /// Number of those that are now in the requested state.
+    /// Number of planned interfaces that are now in the requested state.
     pub changed: u64,
-    /// Number of those that were refused, or whose call got no answer.
+    /// Number of planned interfaces whose change was refused or got no answer.
     pub failed: u64,
-    /// Number of those that were not attempted, because the cluster stopped answering.
+    /// Number of planned interfaces whose change was not attempted, because the cluster stopped answering.
     pub unfinished: u64,
-    /// Number of further interfaces that were in that state already.
+    /// Number of interfaces that were not in the plan, because they were in the requested state already.
     pub unchanged: u64,
     /// Number of selected interfaces that keep a hold with another reason than the given one.
     pub held_otherwise: u64,

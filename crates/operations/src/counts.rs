@@ -44,7 +44,8 @@ pub struct CountQuery {
     /// The length of a period. Default: day.
     #[param(inline)]
     pub by: CountBy,
-    /// The first day, such as 2026-01-05. Default: six days before the last, or by hour the last itself.
+    /// The first day, such as 2026-01-05. Default: six days before the last day, or the last day itself when counting
+    /// by hour.
     pub from: String,
     /// The last day. Default: today.
     pub through: String,
@@ -52,29 +53,29 @@ pub struct CountQuery {
     pub zone: String,
 }
 
-/// Numbers of messages, from those that are unfinished and the records that are kept.
+/// Numbers of messages by period, counted from the unfinished messages and the records that are still kept.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct MessageCounts {
     /// The time zone.
     pub zone: String,
-    /// Oldest first.
+    /// The counts for each period, oldest first.
     pub periods: Vec<MessageCount>,
     /// The sum of all periods.
     pub total: MessageCount,
     /// Records before this time have expired, in milliseconds since 1970; 0 if none has.
     pub complete_from_ms: u64,
-    /// Says that for people, if it affects a period; otherwise empty.
+    /// A human-readable warning if expired records make a period incomplete; otherwise empty.
     pub note: String,
 }
 
-/// The messages of one period. Each counts at the time at which it got its sequence.
+/// The numbers of messages in one period. A message counts in the period in which it got its sequence.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub struct MessageCount {
-    /// Its day, or its hour with the offset from UTC.
+    /// The period's day, or its hour with the offset from UTC.
     pub period: String,
-    /// Its start, in milliseconds since 1970.
+    /// The start of the period, in milliseconds since 1970.
     pub from_ms: u64,
-    /// The start of the next one.
+    /// The start of the next period, in milliseconds since 1970.
     pub before_ms: u64,
     /// Messages from producers, without duplicates and copies.
     pub accepted: u64,

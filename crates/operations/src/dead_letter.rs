@@ -19,8 +19,8 @@ use super::{Event, bytes, contents, headers, instance, time, unless_zero, uuid, 
 pub struct DeadLetterRow {
     /// Name of the interface.
     pub interface: String,
-    /// The interface's id with the cluster's incarnation. A change that names it is refused once the interface has been
-    /// deleted and created again, or restored.
+    /// The interface's id with the cluster's incarnation. A request with this `instance` is refused once the interface
+    /// has been deleted and created again, or restored.
     pub instance: String,
     /// The message's position in its interface.
     pub sequence: u64,
@@ -38,11 +38,11 @@ pub struct DeadLetterRow {
     pub attempts: u32,
     /// Number of assignments that ended without an answer.
     pub losses: u32,
-    /// Number of losses whose lease had expired.
+    /// Number of `losses` that were caused by an expired lease.
     pub timeouts: u32,
     /// How often its stage deferred it.
     pub deferrals: u32,
-    /// Number of outages of its stage that it waited through.
+    /// Number of outages of its stage that the message waited through.
     pub outages: u32,
     /// The reason that was reported.
     pub reason: String,
@@ -50,22 +50,23 @@ pub struct DeadLetterRow {
     pub failed_at_ms: u64,
     /// Size of the payload.
     pub payload_bytes: u64,
-    /// The sequence that redrives it; 0 for none.
+    /// The sequence under which this dead letter is being redriven; 0 if it is not.
     pub redriven_as: u64,
-    /// The sequence that it redrives; 0 for none.
+    /// If this message is a redrive, the sequence of the dead letter that it was made from; otherwise 0.
     pub redrive_of: u64,
-    /// The first sequence of the message and of everything made from it.
+    /// The sequence under which the message was first accepted. All its copies, such as redrives and resends, have the
+    /// same origin.
     pub origin: u64,
     /// How often its contents were edited.
     pub edits: u32,
-    /// True if it waits for the decision about its key.
+    /// True if the message is set aside until an operator decides about an earlier failed message with the same key.
     pub parked: bool,
     /// True if its failure holds its key. It can be redriven, but not discarded before the hold has ended.
     pub holds_key: bool,
     /// The stages that its redrive passes.
     #[serde(skip)]
     pub stages_left: Vec<String>,
-    /// The turn that a decision names, so that it is refused if the state has changed since.
+    /// A version number to pass with a decision, so that the decision is refused if the state has changed since.
     pub turn: u32,
     /// True if contents are empty because the caller lacks the role `reader`.
     pub withheld: bool,
@@ -173,17 +174,17 @@ pub struct DeadLetter {
 pub struct OptionalPayload {
     /// The payload, if it is UTF-8.
     pub payload: Option<String>,
-    /// Any other payload, in base64.
+    /// The payload in base64, if it is not UTF-8.
     pub payload_base64: Option<String>,
 }
 
 /// A payload for programs: as text if it is UTF-8, else in base64.
 #[derive(Serialize, ToSchema)]
 pub enum Payload {
-    /// UTF-8.
+    /// The payload as text, if it is UTF-8.
     #[serde(rename = "payload")]
     Text(String),
-    /// Anything else.
+    /// The payload in base64, if it is not UTF-8.
     #[serde(rename = "payload_base64")]
     Base64(String),
 }

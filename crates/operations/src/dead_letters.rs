@@ -84,7 +84,7 @@ pub struct Summary {
     pub groups: Vec<DeadLetterGroup>,
     /// Number of matching dead letters that are not counted in `groups`.
     pub other: u64,
-    /// The interfaces that have some, by name.
+    /// The interfaces that have matching dead letters, sorted by name.
     pub interfaces: Vec<InterfaceDeadLetters>,
     /// False if counting stopped early, so that there may be more.
     pub complete: bool,
@@ -93,24 +93,24 @@ pub struct Summary {
 /// Dead letters with the same stage or destination, the same cause, and the same reason apart from numbers and ids.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct DeadLetterGroup {
-    /// Selects the group in a filter.
+    /// The group's id, which selects the group in a filter.
     pub id: String,
-    /// The stage in which they failed; empty if a receiver refused them.
+    /// The stage in which the messages failed; empty if a receiver refused them.
     pub stage: String,
-    /// The destination that refused them; empty for failures in a stage.
+    /// The destination that refused the messages; empty for failures in a stage.
     pub destination: String,
     /// The kind of failure.
     pub cause: String,
-    /// The reason of one of them.
+    /// The reason of one dead letter in the group.
     pub reason: String,
-    /// True if all of them are known to have exactly this reason.
+    /// True if all dead letters in the group are known to have exactly the text in `reason`.
     pub is_exact: bool,
-    /// Otherwise their 20 most frequent exact reasons, as far as they were counted. They are counted if the filter names
-    /// the group, or selects at most 5,000 dead letters.
+    /// Unless `is_exact` is true, the group's 20 most frequent exact reasons, as far as they were counted. They are
+    /// counted if the filter names the group, or selects at most 5,000 dead letters.
     pub reasons: Vec<ExactReason>,
-    /// Their number.
+    /// Number of dead letters in the group.
     pub dead_letters: u64,
-    /// Number of interfaces that have some.
+    /// Number of interfaces that have dead letters in the group.
     pub interfaces: u64,
     /// The first failure, in milliseconds since 1970.
     pub first_failed_at_ms: u64,
@@ -118,7 +118,7 @@ pub struct DeadLetterGroup {
     pub last_failed_at_ms: u64,
     /// The interface of the dead letter that `reason` is from.
     pub example_interface: String,
-    /// Its sequence.
+    /// The sequence of the dead letter that `reason` is from.
     pub example_sequence: u64,
 }
 
@@ -127,14 +127,14 @@ pub struct DeadLetterGroup {
 pub struct InterfaceDeadLetters {
     /// Name of the interface.
     pub interface: String,
-    /// The interface's id with the cluster's incarnation. A change that names it is refused once the interface has been
-    /// deleted and created again, or restored.
+    /// The interface's id with the cluster's incarnation. A request with this `instance` is refused once the interface
+    /// has been deleted and created again, or restored.
     pub instance: String,
-    /// Their number.
+    /// Number of matching dead letters.
     pub dead_letters: u64,
-    /// None of them has a higher sequence.
+    /// An upper bound of the sequences of these dead letters.
     pub through_sequence: u64,
-    /// None of them failed later, in milliseconds since 1970.
+    /// An upper bound of the times at which these dead letters failed, in milliseconds since 1970.
     pub last_failed_at_ms: u64,
 }
 
@@ -142,9 +142,9 @@ pub struct InterfaceDeadLetters {
 #[derive(Debug, Default, Serialize, ToSchema)]
 #[schema(as = DeadLetterSearchPage)]
 pub struct Page {
-    /// By interface and sequence.
+    /// The dead letters, sorted by interface and sequence.
     pub dead_letters: Vec<DeadLetterRow>,
-    /// Where the list continues; empty at its end.
+    /// The `cursor` for the next page; empty at the end of the list.
     pub next_cursor: String,
 }
 

@@ -10,24 +10,24 @@ use utoipa::ToSchema;
 
 use crate::word;
 
-/// What has become of one sequence at one destination.
+/// The result of delivering one sequence to one destination.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct DeliveryResult {
     /// Name of the destination.
     pub destination: String,
     /// One of `waiting`, `delivered`, `failed`, `filtered`, `cancelled` and `parked`.
     pub state: String,
-    /// One of `receiver`, `consumer`, `stored_position`, `operator`, `attempt_limit`, `time_limit`, `stage`, `key_hold`
-    /// and `unknown` (the record does not say); empty while it is waiting.
+    /// Who or what decided the result: `receiver`, `consumer`, `stored_position`, `operator`, `attempt_limit`,
+    /// `time_limit`, `stage`, `key_hold` or `unknown` (the record does not say). Empty while the message is waiting.
     pub decided_by: String,
     /// The receiver's last reply: `none`, `accepted`, `error`, `rejected`, `unavailable`, or `unknown` (the record does
     /// not say).
     pub reply: String,
     /// True if `reply` is `accepted` only by a commit (the HL7 code `CA`): the receiver's application has not answered.
     pub is_committed: bool,
-    /// The code of that reply; may be empty.
+    /// The code of the receiver's last reply; may be empty.
     pub code: String,
-    /// The short text of that reply, or else the reason why the message was not delivered.
+    /// The short text of the receiver's last reply, or else the reason why the message was not delivered.
     pub text: String,
     /// Number of attempts that may have reached the receiver; null if the record does not say.
     pub times_sent: Option<u32>,
@@ -35,28 +35,31 @@ pub struct DeliveryResult {
     pub decided_at_ms: u64,
     /// True if the reply came after the message had counted as delivered.
     pub is_late: bool,
-    /// True if it holds its destination, or if its late rejection is neither resent nor dismissed.
+    /// True if the message holds its destination, or if the receiver rejected it after its delivery and no operator has
+    /// resent or dismissed it.
     pub needs_operator: bool,
-    /// Length of the last reply other than a plain acceptance, which a reader can get; 0 if none is kept.
+    /// Length of the receiver's last reply other than a plain acceptance; 0 if none is kept. A caller with the role
+    /// `reader` can fetch that reply.
     pub reply_bytes: u32,
-    /// Says for people what the receiver replied, and who decided in its place; null if nothing was sent or tried.
+    /// A human-readable description of the receiver's reply, and of who decided the result if the receiver did not;
+    /// null if nothing was sent or tried.
     pub answer: Option<ReceiverAnswer>,
 }
 
-/// What a receiver said last.
+/// A receiver's last reply to a message.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct ReceiverAnswer {
-    /// One of `accepted`, `noted` (it said more than that), `retry`, `rejected`, `unavailable` (it did not answer, or is
-    /// out of service), `waiting` (it has not answered yet, and another one has accepted) and `unknown` (the record does
-    /// not say).
+    /// One of `accepted`, `noted` (the reply was more than a plain acceptance), `retry`, `rejected`, `unavailable` (the
+    /// receiver did not answer, or is out of service), `waiting` (this receiver has not answered yet, and another one
+    /// has accepted) and `unknown` (the record does not say).
     pub kind: String,
-    /// True if it has only committed the message, and its application has not answered.
+    /// True if the receiver has only committed the message (the HL7 code `CA`), and its application has not answered.
     pub is_committed: bool,
     /// Name of the destination; empty for `accepted`.
     pub destination: String,
     /// The code and text that were reported; empty for `accepted`.
     pub reason: String,
-    /// Says it for people.
+    /// A human-readable description of the reply.
     pub text: String,
 }
 

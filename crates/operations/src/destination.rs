@@ -19,13 +19,13 @@ use crate::blocker::Blocker;
 pub struct Destination {
     /// Name of the destination.
     pub name: String,
-    /// Most attempts for one message.
+    /// Maximum number of attempts for one message.
     pub max_attempts: u32,
-    /// Most unacknowledged deliveries at once.
+    /// Maximum number of unacknowledged deliveries at a time.
     pub max_in_flight: u32,
-    /// What a failed message does to those behind it.
+    /// The failure policy, which decides whether later messages wait behind a failed one.
     pub on_failure: String,
-    /// Most consumers that may vanish with one message in flight; 0 for no limit.
+    /// Maximum number of consumers that may disappear while one message is in flight; 0 for no limit.
     pub max_losses: u32,
     /// Number of consecutive failures after which it is held; 0 for never.
     pub halt_after_failures: u32,
@@ -51,13 +51,14 @@ pub struct Destination {
     pub held: bool,
     /// The oldest of `operator_holds`.
     pub operator_hold: Option<OperatorHold>,
-    /// One for each reason, oldest first. Nothing is sent until all have ended. They are independent of `held`.
+    /// The operator holds, one for each reason, oldest first. Nothing is sent until all have ended. They are
+    /// independent of `held`.
     pub operator_holds: Vec<OperatorHold>,
     /// Set while a repair holds it. That hold is also among `operator_holds` while the repair appends its copies.
     pub repair_hold: Option<OperatorHold>,
-    /// Set while the destination is held because its receiver is ahead.
+    /// Set while the destination is held after a restore, because its receiver's position is beyond the branch point.
     pub ahead: Option<Ahead>,
-    /// Set while the destination is held because its receiver is behind.
+    /// Set while the destination is held because its receiver has lost messages that were delivered.
     pub behind: Option<Behind>,
     /// Sequences through this one count as acknowledged once they are released; 0 for none.
     pub received_through: u64,
@@ -79,9 +80,9 @@ pub struct Destination {
     pub unmatched_rejections: u64,
     /// Number of application replies that the receiver owes for committed messages.
     pub owed_replies: u64,
-    /// Number of those that are overdue.
+    /// Number of replies among `owed_replies` that are overdue.
     pub overdue_replies: u64,
-    /// The turn that a decision names, so that it is refused if the state has changed since.
+    /// A version number to pass with a decision, so that the decision is refused if the state has changed since.
     pub turn: u32,
     /// The reason that was reported.
     pub reason: String,
@@ -126,7 +127,7 @@ impl OperatorHold {
     }
 }
 
-/// Result of one try to deliver the head.
+/// The result of one attempt to deliver a destination's next message.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Try {
     /// What happened.

@@ -10,7 +10,7 @@ use super::destination::{Destination, decisions_about, with_tries};
 use super::interface::{Interface, Suspension, lines};
 use super::{Message, span, unless_zero};
 
-/// Explains what an interface's head is waiting for.
+/// Explains what an interface's first unreleased message, its head, is waiting for.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Explanation {
     /// The interface.
@@ -21,9 +21,9 @@ pub struct Explanation {
     pub head: Option<Message>,
     /// How long the head has been in its stage.
     pub head_waiting_ms: u64,
-    /// Number of messages that wait behind it.
+    /// Number of messages that wait behind the head.
     pub behind: u64,
-    /// Number of those that have passed all stages.
+    /// Number of messages behind the head that have passed all stages.
     pub behind_ready: u64,
     /// Number of workers connected for the head's stage.
     pub workers: u32,

@@ -18,8 +18,8 @@ const DEAD_LETTER_ROWS_MAX: usize = 10;
 pub struct HeldRow {
     /// Name of the interface.
     pub interface: String,
-    /// The interface's id with the cluster's incarnation. A change that names it is refused once the interface has been
-    /// deleted and created again, or restored.
+    /// The interface's id with the cluster's incarnation. A request with this `instance` is refused once the interface
+    /// has been deleted and created again, or restored.
     pub instance: String,
     /// The message's position in its interface.
     pub sequence: u64,
@@ -33,34 +33,38 @@ pub struct HeldRow {
     pub ends_in_ms: u64,
     /// The reason that was reported.
     pub reason: String,
-    /// Number of messages that wait behind it.
+    /// Number of messages that wait behind this hold.
     pub behind: u64,
-    /// The turn that a decision names, so that it is refused if the state has changed since.
+    /// A version number to pass with a decision, so that the decision is refused if the state has changed since.
     pub turn: u32,
-    /// The number of a key's hold, which a decision names; 0 for other holds.
+    /// The number that identifies a key's hold, to pass with a decision about the key; 0 for other holds.
     pub generation: u64,
     /// Number of orders that were left open for too long.
     pub expired_orders: u64,
     /// Number of dead letters.
     pub dead_letters: u64,
-    /// In the list of a problem: true if the message has not failed, but waits for a failing dependency.
+    /// In the list for one problem: true if the message has not failed, but waits for a failing stage or receiver.
     pub excused: bool,
-    /// In the list of a problem: true if the message was finally rejected, and is neither sent again nor dismissed.
+    /// In the list for one problem: true if the message was finally rejected, and has been neither sent again nor
+    /// dismissed.
     pub final_rejection: bool,
-    /// Numbers of interfaces that are held since a restore. One row stands for all of them.
+    /// Number of interfaces whose ingest is held since a restore. One row stands for all interfaces that a restore
+    /// holds.
     pub ingest_held: u64,
     /// Number of interfaces whose delivery is held since a restore.
     pub delivery_held: u64,
     /// Number of interfaces that have an operator hold. One row stands for all of them, and its command lists them.
     pub operator_held: u64,
-    /// Set while the destination is held because its receiver is ahead.
+    /// Set while the destination is held after a restore, because its receiver's position is beyond the branch point.
     pub ahead: Option<Ahead>,
-    /// Set while the destination is held because its receiver is behind. `command` then sends what it lacks.
+    /// Set while the destination is held because its receiver has lost messages that were delivered. `command` then
+    /// sends those messages again.
     pub receiver_behind: Option<Behind>,
-    /// The command that tries it again, lists the orders or dead letters, releases the interfaces, or leaves out what a
-    /// receiver that is ahead has.
+    /// A command line for this row. It retries the message, lists the orders or dead letters, releases the interfaces,
+    /// or skips the messages that a receiver which is ahead already has.
     pub command: String,
-    /// For such a receiver, the command that sends everything instead.
+    /// For a receiver that is `ahead`: a command line that sends all messages, including those that the receiver
+    /// already has.
     pub resume_command: String,
     /// True if a key is held which the caller may not see.
     pub withheld: bool,

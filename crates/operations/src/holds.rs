@@ -56,11 +56,11 @@ pub struct SelectedHolds {
 pub struct HoldReason {
     /// Twelve hexadecimal digits that select these holds.
     pub id: String,
-    /// The reason of the first one, as it was given.
+    /// The reason of the first of these holds, as it was given.
     pub reason: String,
     /// Number of holds.
     pub holds: u64,
-    /// Their 20 most frequent exact reasons; empty if all have the same.
+    /// The 20 most frequent exact reasons of these holds; empty if all have the same reason.
     pub exact: Vec<ExactReason>,
 }
 

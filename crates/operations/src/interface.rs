@@ -21,12 +21,12 @@ pub struct Interface {
     pub name: String,
     /// Its id, which differs from that of an earlier interface with the same name.
     pub interface_id: String,
-    /// Raised by each restore.
+    /// The number of the cluster's history, which each restore raises.
     pub incarnation: u32,
-    /// The interface's id with the cluster's incarnation. A change that names it is refused once the interface has been
-    /// deleted and created again, or restored.
+    /// The interface's id with the cluster's incarnation. A request with this `instance` is refused once the interface
+    /// has been deleted and created again, or restored.
     pub instance: String,
-    /// Raised by each change of its settings.
+    /// The version of the settings, which each change raises.
     pub config_version: u64,
     /// True while ingest is refused and no work is assigned.
     pub paused: bool,
@@ -40,19 +40,20 @@ pub struct Interface {
     pub delivery_held: bool,
     /// What stops its first unreleased message, most decisive first.
     pub blockers: Vec<crate::blocker::Blocker>,
-    /// One for each earlier incarnation, oldest first.
+    /// Where restores ended the interface's earlier incarnations, oldest first.
     pub branches: Vec<Branch>,
     /// Set if the interface is quarantined.
     pub quarantine: Option<Quarantine>,
     /// Its stages, in order.
     pub stages: Vec<Stage>,
-    /// After a live change: the first sequence that has these stages. Otherwise 0.
+    /// If the stages were changed while the interface had messages, the first sequence that passes the current stages.
+    /// Otherwise 0.
     pub stages_from_sequence: u64,
     /// Stages that a live change has removed, and that messages or dead letters still need.
     pub removed_stages: Vec<RemovedStage>,
     /// The stages that are suspended.
     pub suspensions: Vec<Suspension>,
-    /// What a failed message does to those behind it.
+    /// The failure policy, which decides whether later messages wait behind a failed one.
     pub on_failure: String,
     /// Number of consecutive failures after which it is held; 0 for never.
     pub halt_after_failures: u32,
@@ -64,21 +65,21 @@ pub struct Interface {
     pub hold_key: bool,
     /// Number of held keys.
     pub held_keys: u64,
-    /// Most unreleased messages.
+    /// Maximum number of unreleased messages.
     pub window: u32,
-    /// Most released messages that the slowest destination has not acknowledged.
+    /// Maximum number of released messages that the slowest destination has not acknowledged.
     pub backlog: u64,
     /// Number of finished messages that are remembered for deduplication.
     pub dedup_messages: u32,
-    /// Largest payload.
+    /// Maximum size of a payload.
     pub payload_bytes_max: u32,
-    /// Most dead letters.
+    /// Maximum number of dead letters.
     pub dead_letters_max: u32,
-    /// Largest total size of the dead letters.
+    /// Maximum total size of the dead letters.
     pub dead_letter_bytes_max: u64,
     /// How long the payloads of finished messages are kept.
     pub keep_payload_hours: u32,
-    /// True if a payload is also kept as it was ingested, for as long as the one that the stages leave.
+    /// True if each payload is also kept as it was ingested, for as long as the payload that the stages produce.
     pub keep_original: bool,
     /// How long the records of finished messages are kept.
     pub keep_record_hours: u32,
@@ -90,9 +91,10 @@ pub struct Interface {
     pub indexed_headers: Vec<String>,
     /// True if messages can be found by id for as long as their records are kept.
     pub index_message_ids: bool,
-    /// The program that needs it, such as `jms-bridge`; empty for none. Pruning leaves such an interface alone.
+    /// The program that needs the interface, such as `jms-bridge`; empty for none. Pruning does not delete such an
+    /// interface.
     pub managed_by: String,
-    /// It expects a message at least this often; 0 if it has no silence alarm.
+    /// The time without a new message after which the silence alarm is raised; 0 if there is no such alarm.
     pub silence_ms: u64,
     /// While its silence alarm is raised, the time for which it has waited for a message; otherwise 0.
     pub silent_for_ms: u64,
@@ -114,7 +116,7 @@ pub struct Interface {
     pub filtered: u64,
     /// Number of dead letters.
     pub dead_letters: u64,
-    /// Number of those that are parked behind held keys.
+    /// Number of messages among `dead_letters` that are parked behind held keys.
     pub parked: u64,
     /// Its destinations.
     pub destinations: Vec<Destination>,
@@ -127,7 +129,8 @@ pub struct Quarantine {
     pub invariant: String,
     /// What the invariant says.
     pub sentence: String,
-    /// The log entry that broke or reported it; 0 if only one node has found it so far.
+    /// The index of the log entry that broke the invariant or reported it broken; 0 if only one node has found the
+    /// fault so far.
     pub log_index: u64,
     /// When it happened, in milliseconds since 1970.
     pub at_ms: u64,
@@ -138,9 +141,9 @@ pub struct Quarantine {
 pub struct Stage {
     /// Name of the stage.
     pub name: String,
-    /// Most attempts for one message.
+    /// Maximum number of attempts for one message.
     pub max_attempts: u32,
-    /// Most lost assignments of one message.
+    /// Maximum number of lost assignments of one message.
     pub max_losses: u32,
     /// Time that a worker has to answer or to extend its lease.
     pub lease_ms: u32,
@@ -154,7 +157,7 @@ pub struct Stage {
     pub deadline_ms: u64,
     /// The longest pause between two probes of a suspended stage.
     pub pause_ms_max: u32,
-    /// True if a worker may run it at once on the uncommitted result of the stage before it.
+    /// True if a worker may run this stage directly after the previous stage, before that stage's result is committed.
     pub chained: bool,
     /// What a worker's `reject` leads to: `fail`, or `final` for a skip without a dead letter or a hold.
     pub on_reject: &'static str,
@@ -162,7 +165,7 @@ pub struct Stage {
     pub final_rejections: u64,
 }
 
-/// A stage that waits for something which its workers found unavailable.
+/// A stage that is suspended, because its workers reported that something which they need is unavailable.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Suspension {
     /// Name of the stage.

@@ -22,8 +22,8 @@ use super::{bytes, contents, headers, instance, span, time, unless_zero, uuid, w
 pub struct Message {
     /// Name of the interface.
     pub interface: String,
-    /// The interface's id with the cluster's incarnation. A change that names it is refused once the interface has been
-    /// deleted and created again, or restored.
+    /// The interface's id with the cluster's incarnation. A request with this `instance` is refused once the interface
+    /// has been deleted and created again, or restored.
     pub instance: String,
     /// The message's position in its interface.
     pub sequence: u64,
@@ -31,45 +31,48 @@ pub struct Message {
     pub message_id: String,
     /// The message's key; empty if it has none, or if it is withheld.
     pub key: String,
-    /// Where this sequence stands. A copy of a message that was skipped may have been delivered: see `outcome`.
+    /// The status of this sequence. Even if it was skipped, a copy may have been delivered: see `outcome`.
     pub status: String,
-    /// What has become of it in the end.
+    /// The overall outcome of the message, including its redrives, resends and corrections.
     pub outcome: Outcome,
-    /// The result of this very sequence for each destination.
+    /// The result of this sequence for each destination, without regard to its copies.
     pub results: Vec<DeliveryResult>,
-    /// The final rejections of this very sequence. `status` and `results` count them as failures.
+    /// The final rejections of this sequence, without those of its copies. `status` and `results` count them as
+    /// failures.
     pub final_rejections: Vec<FinalRejection>,
     /// The stage that it is in, or failed in.
     pub stage: String,
-    /// The turn that a decision names, so that it is refused if the state has changed since.
+    /// A version number to pass with a decision, so that the decision is refused if the state has changed since.
     pub turn: u32,
     /// Number of failed attempts.
     pub attempts: u32,
     /// Number of assignments that ended without an answer.
     pub losses: u32,
-    /// Number of losses whose lease had expired.
+    /// Number of `losses` that were caused by an expired lease.
     pub timeouts: u32,
     /// How often its stage deferred it.
     pub deferrals: u32,
     /// How long its stage may still defer it; 0 if it was not deferred.
     pub deadline_in_ms: u64,
-    /// Number of outages of its stage that it waited through.
+    /// Number of outages of its stage that the message waited through.
     pub outages: u32,
     /// True once it is released to the destinations.
     pub released: bool,
     /// Size of the payload.
     pub payload_bytes: u64,
-    /// The first sequence of the message and of everything made from it.
+    /// The sequence under which the message was first accepted. All its copies, such as redrives and resends, have the
+    /// same origin.
     pub origin: u64,
     /// How often its contents were edited.
     pub edits: u32,
-    /// The sequence that it redrives; 0 for none.
+    /// If this message is a redrive, the sequence of the dead letter that it was made from; otherwise 0.
     pub redrive_of: u64,
-    /// The sequence of the discarded or finally rejected message whose id it reuses; 0 for none.
+    /// If this message is a correction, the sequence of the discarded or finally rejected message whose id it reuses;
+    /// otherwise 0.
     pub corrects: u64,
-    /// The delivered sequence that it sends again; 0 for none.
+    /// If this message is a resend, the delivered sequence that it was made from; otherwise 0.
     pub resend_of: u64,
-    /// True if it runs the original of `resend_of` through the stages again.
+    /// True if this is a copy that takes the contents of `resend_of`, as they were ingested, through the stages again.
     pub is_reprocessed: bool,
     /// When a copy was made, in milliseconds since 1970; 0 for other messages.
     pub made_at_ms: u64,
@@ -77,11 +80,11 @@ pub struct Message {
     pub retry_in_ms: u64,
     /// The worker that has it now; empty for none.
     pub worker: String,
-    /// How long that worker has had it.
+    /// How long the current worker has had the message.
     pub worked_on_ms: u64,
-    /// How often that worker has extended its lease.
+    /// How often the current worker has extended its lease on the message.
     pub lease_extensions: u32,
-    /// The destinations whose next message it is.
+    /// The destinations at which this message is the next to be delivered.
     pub waiting: Vec<Destination>,
     /// Headers by name.
     pub headers: BTreeMap<String, String>,

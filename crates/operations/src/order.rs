@@ -34,7 +34,7 @@ impl Row for ItemRow {
     }
 }
 
-/// An order without a sequence, in a list.
+/// An unfinished multipart order, in a list.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct OrderRow {
     /// The order's id.
@@ -45,7 +45,7 @@ pub struct OrderRow {
     pub bytes: u64,
     /// When it was begun, in milliseconds since 1970.
     pub begun_at_ms: u64,
-    /// Time that its producer still has.
+    /// Time that the producer has left to finish the order.
     pub ends_in_ms: u64,
     /// When it expired, in milliseconds since 1970; 0 if it has not.
     pub expired_at_ms: u64,

@@ -17,11 +17,11 @@ pub const REJECTED: &str = "rejected";
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = MessageOutcome)]
 pub struct Outcome {
-    /// A status of a message: `delivered` only if every destination has it, and otherwise `partly_delivered` if one has.
-    /// `rejected` if it stands finally rejected for every destination.
-    /// `continued` if a copy was made of which the outcome is unknown.
+    /// The overall status: `delivered` if every destination has the message, and `partly_delivered` if only some have
+    /// it. `rejected` if it remains finally rejected for every destination. `continued` if a copy was made whose
+    /// outcome is unknown. Otherwise a value of a message's `status`.
     pub status: String,
-    /// Says it for people; empty if the message's own `status` says it all.
+    /// A human-readable description of the outcome; empty if it would add nothing to the message's own `status`.
     pub text: String,
     /// The outcome for each destination that the message is meant for.
     pub destinations: Vec<DestinationOutcome>,
@@ -36,12 +36,12 @@ pub struct Outcome {
 pub struct DestinationOutcome {
     /// Name of the destination.
     pub destination: String,
-    /// `delivered` if it has accepted the message or any copy. Otherwise the status of the newest copy, or `rejected`
-    /// if that is this very sequence and is finally rejected.
+    /// `delivered` if the destination has accepted the message or any copy. Otherwise the status of the newest copy, or
+    /// `rejected` if the newest copy is the requested sequence itself and is finally rejected.
     pub status: String,
-    /// The sequence that has this status.
+    /// The sequence of the message or copy that `status` describes.
     pub sequence: u64,
-    /// True if that is a correction, which has another payload.
+    /// True if the message at `sequence` is a correction, which has another payload.
     pub corrected: bool,
 }
 

@@ -18,7 +18,7 @@ pub struct Pipeline {
     pub ready: u64,
     /// Number of messages that are not released.
     pub unreleased: u64,
-    /// The stages' counts and `ready` cover this many unreleased messages, oldest first.
+    /// Number of unreleased messages, from the oldest on, that are included in `ready` and in the stages' counts.
     pub counted: u64,
     /// Its destinations.
     pub destinations: Vec<DestinationPipeline>,

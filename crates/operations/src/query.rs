@@ -79,9 +79,10 @@ pub struct InterfaceStatus {
     pub undelivered: u64,
     /// When its oldest undelivered message was accepted, in milliseconds since 1970; 0 if there is none.
     pub oldest_waiting_at_ms: u64,
-    /// The same for its parked messages.
+    /// When the interface's oldest parked message was accepted, in milliseconds since 1970; 0 if there is none.
     pub oldest_parked_at_ms: u64,
-    /// The problem that the query names, or else its worst one. The numbers cover only this interface.
+    /// The problem that the query names, or else the interface's worst problem. The problem's numbers cover only this
+    /// interface.
     pub problem: Option<Problem>,
     /// Number of its problems.
     pub problems: u32,

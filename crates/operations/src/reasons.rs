@@ -8,14 +8,14 @@ use utoipa::ToSchema;
 /// Maximum number of exact reasons listed for one group.
 pub(crate) const LISTED_MAX: usize = 20;
 
-/// The part of a group that has exactly one reason.
+/// The members of a group that have exactly the same reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct ExactReason {
-    /// Selects this part, wherever the group's id selects the whole.
+    /// An id that selects only these members. It can be used wherever the group's id can.
     pub id: String,
     /// The reason, as it was given.
     pub reason: String,
-    /// Number of dead letters or holds that were found with it.
+    /// Number of dead letters or holds that were found with this reason.
     pub count: u64,
 }
 

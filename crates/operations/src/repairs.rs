@@ -22,11 +22,12 @@ const AT_ONCE: usize = 64;
 /// The open repairs of some interfaces.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub struct OpenRepairs {
-    /// Accepts exactly the differences that are counted here.
+    /// The id to pass in order to accept exactly the differences that are counted here.
     pub plan_id: String,
-    /// In order of their names.
+    /// The interfaces that have an open repair, sorted by name.
     pub interfaces: Vec<OpenRepair>,
-    /// If none is open, the last repair of the past 24 hours. Only `ordo repair show` and the console look for it.
+    /// If no repair is open, the last repair of the past 24 hours. Only `ordo repair show` and the console fill in this
+    /// field.
     pub last: Option<LastRepair>,
 }
 
@@ -35,9 +36,9 @@ pub struct OpenRepairs {
 pub struct LastRepair {
     /// Its id.
     pub id: String,
-    /// What it has sent and when, for people.
+    /// A human-readable description of what the repair has sent, and when.
     pub sentence: String,
-    /// Says so if its stages have changed no message; otherwise empty.
+    /// A warning if the stages have changed none of the repair's messages; otherwise empty.
     pub warning: String,
 }
 
@@ -63,34 +64,35 @@ impl From<proto::LastRepair> for LastRepair {
     }
 }
 
-/// What is open on one interface.
+/// The state of an unfinished repair on one interface.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub struct OpenRepair {
     /// Name of the interface.
     pub interface: String,
-    /// Its id with the cluster's incarnation.
+    /// The interface's id with the cluster's incarnation.
     pub instance: String,
-    /// `stored` (not begun here), `appending`, `checking` or `differs`.
+    /// `stored` (not begun on this interface), `appending`, `checking` (the result is yet to be compared with the
+    /// preview) or `differs` (the result differs from the preview).
     pub phase: String,
     /// The id of the repair that is stored or appending; otherwise empty.
     pub id: String,
-    /// What that repair was asked to do, for people.
+    /// A human-readable description of what the repair was asked to do.
     pub request: String,
-    /// Number of all its interfaces.
+    /// Total number of interfaces in the repair.
     pub of_interfaces: u64,
-    /// True if it cannot be continued, because it was not stored whole or cannot be read.
+    /// True if the repair cannot be continued, because it was not stored whole or cannot be read.
     pub is_broken: bool,
-    /// Sequences that it has selected here.
+    /// Number of sequences that the repair has selected on this interface.
     pub selected: u64,
-    /// Messages that it has appended here.
+    /// Number of messages that the repair has appended to this interface.
     pub appended: u64,
-    /// The destinations that are held for it.
+    /// The destinations that the repair holds.
     pub held: Vec<String>,
     /// Number of differences between the result and the preview.
     pub difference_count: u64,
-    /// The first 1,000.
+    /// The first 1,000 differences between the result and the preview.
     pub differences: Vec<Difference>,
-    /// Changes whenever the differences may have.
+    /// A value that changes whenever the differences may have changed.
     pub revision: u64,
 }
 
@@ -105,11 +107,11 @@ pub struct Difference {
     pub destination: String,
     /// The sequence under which the message was accepted; 0 if that is unknown.
     pub origin: u64,
-    /// The sequence of its copy; 0 for an abandoned repair.
+    /// The sequence of the message's copy; 0 for an abandoned repair.
     pub sequence: u64,
     /// True if the receiver has, or may have, an earlier version.
     pub has_earlier_version: bool,
-    /// All of it, for people.
+    /// A human-readable description of the difference.
     pub sentence: String,
 }
 

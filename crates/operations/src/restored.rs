@@ -100,7 +100,7 @@ pub fn shorten_receivers_ahead(held: &mut Vec<proto::Held>, prefix: &str) -> Opt
 pub struct Branch {
     /// The incarnation that ended.
     pub incarnation: u32,
-    /// The restored release watermark.
+    /// The last released sequence in the restored state.
     pub branch_point: u64,
     /// The last sequence that both histories share.
     pub last_sequence: u64,
@@ -133,9 +133,9 @@ pub struct Ahead {
     pub incarnation: u32,
     /// The sequence of the receiver's position.
     pub sequence: u64,
-    /// Number of sequences beyond the branch point that it has seen and the cluster still has.
+    /// Number of sequences beyond the branch point that the receiver has seen and the cluster still has.
     pub kept: u64,
-    /// Number of sequences that it has seen and the cluster has lost.
+    /// Number of sequences that the receiver has seen and the cluster has lost.
     pub lost: u64,
     /// The receiver has the cluster's messages through this sequence.
     pub through_sequence: u64,

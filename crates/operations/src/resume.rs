@@ -57,7 +57,7 @@ pub enum PlanError {
 /// The deliveries that would be resumed.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]
 pub struct ResumePlan {
-    /// Identifies what was planned. A change that names it is refused if its own plan is another.
+    /// The id of the plan. A request with this `plan_id` is refused if it would do anything else.
     pub plan_id: String,
     /// The suspended and held destinations, by interface.
     pub deliveries: Vec<BlockedDelivery>,
@@ -77,35 +77,37 @@ pub struct ResumePlan {
 pub struct BlockedDelivery {
     /// Name of the interface.
     pub interface: String,
-    /// The interface's id with the cluster's incarnation. A change that names it is refused once the interface has been
-    /// deleted and created again, or restored.
+    /// The interface's id with the cluster's incarnation. A request with this `instance` is refused once the interface
+    /// has been deleted and created again, or restored.
     pub instance: String,
     /// Name of the destination.
     pub destination: String,
     /// The message that is sent next.
     pub sequence: u64,
-    /// The destination's turn. It is resumed only while it is still at this turn.
+    /// The destination's turn (its version number). The destination is resumed only if the turn has not changed.
     pub turn: u32,
-    /// True if it is held for an operator; otherwise it is retried automatically.
+    /// True if the destination waits for an operator; false if delivery is retried automatically.
     pub held: bool,
     /// The reason that its consumer gave.
     pub reason: String,
 }
 
-/// What became of a plan. `selected` is the sum of `resumed`, `retried`, `failed` and `unfinished`.
+/// The result of resuming the planned destinations. `selected` is the sum of `resumed`, `retried`, `failed` and
+/// `unfinished`.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]
 pub struct ResumeOutcome {
     /// Number of deliveries in the plan.
     pub selected: u64,
-    /// Number of those that were resumed.
+    /// Number of destinations that were resumed.
     pub resumed: u64,
-    /// Number of suspended ones that were left alone, because they were tried again after the plan was made.
+    /// Number of suspended destinations that were left alone, because they were tried again after the plan was made.
     pub retried: u64,
-    /// Number of those whose call failed, including held ones about which someone else has decided since.
+    /// Number of destinations whose call failed, including held ones about which someone else has decided since the
+    /// plan was made.
     pub failed: u64,
-    /// Number of those that were not attempted, because the cluster stopped answering.
+    /// Number of destinations that were not attempted, because the cluster stopped answering.
     pub unfinished: u64,
-    /// Number of destinations that were left out because their receiver is ahead.
+    /// Number of destinations that were left out because their receivers are ahead of the cluster after a restore.
     pub ahead: u64,
     /// Number of selected destinations that have an operator hold, which stays.
     pub operator_holds: u64,

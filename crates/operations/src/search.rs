@@ -15,12 +15,12 @@ use super::{Message, Payload, contents, headers, time, word};
 /// Maximum number of unindexed interfaces whose names are kept as examples.
 const EXAMPLES_MAX: usize = 5;
 
-/// What a search has found so far. It starts as the default, and [`SearchResults::fetch`] continues it.
+/// The messages that a search has found so far, and its progress.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub struct SearchResults {
-    /// By interface and sequence; matches by sequence come last.
+    /// The matching messages, sorted by interface and sequence. Those that match by their sequence come last.
     pub hits: Vec<MessageHit>,
-    /// Where the search continues; empty at its end.
+    /// The `cursor` with which the search continues; empty at its end.
     pub next_cursor: String,
     /// Number of interfaces that have been searched.
     pub interfaces_searched: u64,
@@ -31,9 +31,9 @@ pub struct SearchResults {
     pub interfaces_ids_only: u64,
     /// Number of interfaces that have messages but do not index the header, or, for a text, the control id (MSH-10).
     pub interfaces_not_indexed: u64,
-    /// The first five of those.
+    /// The names of the first five interfaces that are counted in `interfaces_not_indexed`.
     pub not_indexed_examples: Vec<String>,
-    /// What else could not be examined: the interfaces whose records have expired.
+    /// Messages that could not be examined because their records have expired.
     pub gaps: Vec<Gap>,
 }
 

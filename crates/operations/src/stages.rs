@@ -17,7 +17,7 @@ pub struct RemovedStage {
     pub messages: u64,
     /// Dead letters whose redrive passes it, including those that are parked or being redriven.
     pub dead_letters: u64,
-    /// The same for people, with sequences.
+    /// A human-readable description of the messages and dead letters that still need the stage, with their sequences.
     pub sentence: String,
 }
 

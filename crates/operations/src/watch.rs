@@ -21,13 +21,14 @@ pub struct WatchEvent {
     pub kind: String,
     /// The reason that was reported.
     pub reason: String,
-    /// The first sequence of the message and of everything made from it.
+    /// The sequence under which the message was first accepted. All its copies, such as redrives and resends, have the
+    /// same origin.
     pub origin: u64,
     /// The message's id, as a UUID.
     pub message_id: String,
-    /// True if a dead letter, or a message made from it, may still be delivered in its place.
+    /// True if the message may still be delivered later, as a redrive of its dead letter or as another copy.
     pub may_come: bool,
-    /// Where a watch continues after this event.
+    /// The cursor with which a watch continues after this event.
     pub cursor: String,
 }
 

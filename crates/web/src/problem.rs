@@ -33,7 +33,7 @@ pub(crate) struct Problem {
 pub(crate) struct FieldError {
     /// The parameter, header or field of the body, or the name of the interface.
     pub(crate) field: String,
-    /// What is wrong with it, and what is allowed.
+    /// What is wrong with the value, and what is allowed.
     pub(crate) detail: String,
 }
 

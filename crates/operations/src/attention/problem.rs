@@ -40,8 +40,8 @@ impl Severity {
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]
 #[schema(as = StatusProblem)]
 pub struct Problem {
-    /// Stays the same while the cause does: 12 hexadecimal digits for a problem of interfaces, and the kind for one of
-    /// the cluster.
+    /// The problem's id, which stays the same while the cause does: 12 hexadecimal digits for a problem of interfaces,
+    /// and the `kind` for a problem of the cluster.
     pub id: String,
     /// How bad it is.
     pub severity: Severity,
@@ -53,7 +53,7 @@ pub struct Problem {
     /// Tells apart the problems of one kind that need different remedies.
     #[serde(skip)]
     pub detail: ProblemDetail,
-    /// What is wrong, for people. It includes the beginning of `reason`.
+    /// A human-readable description of the problem. It includes the beginning of `reason`.
     pub sentence: String,
     /// The sentence without the reason and the waiting messages. Empty for a problem of nodes or of the cluster.
     #[serde(skip)]
@@ -63,9 +63,9 @@ pub struct Problem {
     pub is_unanswered: bool,
     /// What the nodes report about a problem of the cluster.
     pub details: Vec<String>,
-    /// The stage that it is in; empty for none.
+    /// The stage that has the problem; empty for none.
     pub stage: String,
-    /// The destination that it is at; empty for none.
+    /// The destination that has the problem; empty for none.
     pub destination: String,
     /// For a failing dependency: the name of the receiver, or the prefix of the interfaces that the stage's workers serve.
     /// For late messages: the name of the receiver.
@@ -81,11 +81,11 @@ pub struct Problem {
     pub count: u64,
     /// Number of final rejections among `count`.
     pub final_rejections: u64,
-    /// For an outage: the number of messages that are parked behind keys which its failed messages hold.
+    /// For an outage: the number of messages that are parked because a message with the same key failed in the outage.
     pub parked: u64,
-    /// For held keys and dead letters: the part of `interfaces`, `waiting` and `count` that the problem of an outage
-    /// has too. The sentence and the commands leave it out. For held messages and destinations: all of them, if the
-    /// problem of an outage has them all.
+    /// The part of `interfaces`, `waiting` and `count` that is also counted in the problem of an outage. For held keys
+    /// and dead letters, `sentence` and `commands` leave that part out. For held messages and destinations, this is the
+    /// whole problem, and is set only if the outage's problem counts all of it.
     pub in_outage: OutageShare,
     /// When it began, in milliseconds since 1970; 0 if that is unknown.
     pub since_ms: u64,
@@ -97,7 +97,7 @@ pub struct Problem {
     pub last_failed_at_ms: u64,
     /// For dead letters, the kind of failure.
     pub cause: String,
-    /// What to do that no command does; may be empty.
+    /// Advice on steps that no command can take; may be empty.
     pub advice: String,
     /// Commands that examine or fix it, in the order in which to run them.
     pub commands: Vec<Remedy>,
@@ -110,9 +110,9 @@ pub struct Problem {
 pub struct OutageShare {
     /// Number of held keys or dead letters.
     pub count: u64,
-    /// Number of messages that wait behind them.
+    /// Number of messages that wait behind those that failed in an outage.
     pub waiting: u64,
-    /// Number of interfaces on which the problem has no others.
+    /// Number of interfaces on which all of the problem's messages failed in an outage.
     pub interfaces: u64,
 }
 
@@ -136,10 +136,10 @@ pub struct Example {
     pub interface: String,
     /// The message that the others wait for; 0 if the kind has none.
     pub sequence: u64,
-    /// The turn of that message or of the destination, for a decision.
+    /// The turn of the message at `sequence`, or of the destination, to pass with a decision.
     pub turn: u32,
-    /// The interface's id with the cluster's incarnation. A change that names it is refused once the interface has been
-    /// deleted and created again, or restored.
+    /// The interface's id with the cluster's incarnation. A request with this `instance` is refused once the interface
+    /// has been deleted and created again, or restored.
     pub instance: String,
 }
 

@@ -16,13 +16,13 @@ pub const INDEX_BEGINS: &str = "A header is found only in messages that were acc
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = SearchGap)]
 pub struct Gap {
-    /// Why not.
+    /// Why the messages could not be examined.
     pub kind: GapKind,
-    /// Number of interfaces that it applies to; a lower bound where `messages` is not 0.
+    /// Number of affected interfaces; a lower bound if `messages` is not 0.
     pub interfaces: u64,
-    /// At most five of those.
+    /// The names of at most five of the affected interfaces.
     pub examples: Vec<String>,
-    /// For the kinds about payloads and replies, the number of messages that were passed over; otherwise 0.
+    /// For a `kind` that concerns payloads or replies, the number of messages that were not examined; otherwise 0.
     pub messages: u64,
 }
 

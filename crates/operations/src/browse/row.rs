@@ -18,7 +18,7 @@ use crate::{headers, uuid, word};
 pub struct Column {
     /// Name of the header.
     pub header: String,
-    /// The heading for people: `Control id`, `Message type`, `Patient`, or else the header's name.
+    /// The column's heading: `Control id`, `Message type`, `Patient`, or else the header's name.
     pub title: String,
 }
 
@@ -53,29 +53,31 @@ pub struct ListedMessage {
     pub accepted_at_ms: u64,
     /// When a copy was made; 0 for other messages.
     pub made_at_ms: u64,
-    /// The first sequence of the message and of everything made from it.
+    /// The sequence under which the message was first accepted. All its copies, such as redrives and resends, have the
+    /// same origin.
     pub origin: u64,
-    /// True if it runs the original of `copy_of` through the stages again.
+    /// True if this is a copy that takes the contents of `copy_of`, as they were ingested, through the stages again.
     pub is_reprocessed: bool,
-    /// The sequence that it redrives or resends; 0 for none.
+    /// If this message is a redrive or a resend, the sequence that it was made from; otherwise 0.
     pub copy_of: u64,
-    /// Where this sequence stands.
+    /// The status of this sequence, without regard to its copies.
     pub status: String,
-    /// What has become of it in the end.
+    /// The overall outcome of the message, including its redrives, resends and corrections.
     pub outcome: Outcome,
-    /// That outcome in one word, or for a copy its own: `delivered`, `failed`, `filtered`, `cancelled`, `parked`, `waiting`, `partly_delivered`,
-    /// `continued`, `skipped`, or `rejected` (finally, or by a receiver after it had counted as delivered).
+    /// The message's `outcome` in one word, or for a copy the outcome of that copy: `delivered`, `failed`, `filtered`,
+    /// `cancelled`, `parked`, `waiting`, `partly_delivered`, `continued`, `skipped`, or `rejected` (finally, or by a
+    /// receiver after it had counted as delivered).
     pub state: String,
-    /// What else there is to say, such as `in validate: no PID segment`; may be empty.
+    /// Human-readable details of `state`, such as `in validate: no PID segment`; may be empty.
     pub detail: String,
-    /// Says both for people.
+    /// A human-readable summary of `state` and `detail`.
     pub standing: String,
-    /// The result of this very sequence for each destination.
+    /// The result of this sequence for each destination, without regard to its copies.
     pub results: Vec<DeliveryResult>,
-    /// The destinations for which alone an operator has edited it.
+    /// The destinations that get their own version of the message, because an operator has edited it only for them.
     pub edited_for: Vec<String>,
-    /// What a receiver said last; null if nothing was sent or tried. Of several destinations, one that has not accepted
-    /// the message comes first. If a receiver has accepted only a copy, it is the answer to that.
+    /// A receiver's last reply; null if nothing was sent or tried. Of several destinations, one that has not accepted
+    /// the message is preferred. If a receiver has accepted only a copy, this is the reply to that copy.
     pub answer: Option<ReceiverAnswer>,
     /// Size of the payload.
     pub payload_bytes: u64,

@@ -21,7 +21,7 @@ pub const OMITTED_SETTING: &str = "OMITTED_SETTING";
 pub struct Report {
     /// True if nothing was changed, and the other fields say what would happen.
     pub dry_run: bool,
-    /// Identifies what was planned. A change that names it is refused if its own plan is another.
+    /// The id of the plan. A request with this `plan_id` is refused if it would do anything else.
     pub plan_id: String,
     /// Number of created interfaces.
     pub created: u64,
@@ -35,22 +35,23 @@ pub struct Report {
     pub undeclared: u64,
     /// Number of changes that failed.
     pub failed: u64,
-    /// The successful changes, with equal ones together: deletions, then updates, then creations.
+    /// The successful changes, grouped where they are equal: first deletions, then updates, then creations.
     pub groups: Vec<ChangeGroup>,
     /// The changes that failed.
     pub failures: Vec<ChangeFailure>,
-    /// What the successful changes take away, such as kept payloads, and what was asked for without effect.
+    /// Warnings about data that the successful changes remove, such as kept payloads, and about requested changes that
+    /// have no effect.
     pub warnings: Vec<ChangeWarning>,
-    /// Sentences about the rows of a CSV file that declare no interface, or may not be meant to.
+    /// Human-readable notes on the rows of a CSV file that declare no interface, or that may declare one by mistake.
     pub notes: Vec<String>,
 }
 
-/// Interfaces that lose the same kind of data, or ignore the same request.
+/// A warning about interfaces that lose the same kind of data, or on which the same requested change has no effect.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct ChangeWarning {
-    /// The change, and what goes.
+    /// A human-readable description of the change, and of any data that it removes.
     pub text: String,
-    /// Their names.
+    /// Names of the interfaces.
     pub interfaces: Vec<String>,
 }
 
@@ -70,11 +71,11 @@ pub enum Action {
 /// Interfaces with the same change.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct ChangeGroup {
-    /// What happens to them.
+    /// What happens to the interfaces.
     pub action: Action,
     /// The settings that differ from the previous ones, or from the defaults for new interfaces.
     pub changes: Vec<String>,
-    /// Their names.
+    /// Names of the interfaces.
     pub interfaces: Vec<String>,
 }
 
@@ -83,13 +84,13 @@ pub struct ChangeGroup {
 pub struct ChangeFailure {
     /// Name of the interface.
     pub interface: String,
-    /// The line of the file that declares it, if there is one.
+    /// The line of the file that declares the interface, if there is one.
     pub line: Option<usize>,
-    /// What was to happen to it.
+    /// What was to happen to the interface.
     pub action: Action,
     /// The protocol's reason, such as `REASON_NOT_DRAINED`, or `OMITTED_SETTING`.
     pub reason: String,
-    /// Explanation for people.
+    /// A human-readable explanation of the failure.
     pub error: String,
 }
 

@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use crate::{span, time};
 
-/// The status of backups. Its errors and its gap are also among the cluster's problems.
+/// The status of backups. The errors and the `gap` are also reported as problems of the cluster.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Backups {
     /// The repository: a directory or an S3 URL.
@@ -16,13 +16,13 @@ pub struct Backups {
     pub archived_index: Option<u64>,
     /// Number of committed entries that are not archived.
     pub archive_lag_entries: u64,
-    /// How long the oldest of them has waited.
+    /// How long the oldest committed entry that is not archived has waited.
     pub archive_lag_ms: u64,
     /// Why the last attempt to archive failed; empty if it succeeded.
     pub archive_error: String,
     /// The newest full backup.
     pub last_backup: Option<LastBackup>,
-    /// 0 for none.
+    /// The id of the node that is taking a full backup; 0 if none is.
     pub running_on_node_id: u64,
     /// Why the last backup failed; empty if it succeeded.
     pub backup_error: String,
@@ -30,15 +30,15 @@ pub struct Backups {
     pub gap: Option<Gap>,
     /// The last log index that a restore reaches, as a recent check of the repository has confirmed.
     pub restorable_through_index: Option<u64>,
-    /// The time of that point, in milliseconds since 1970. It stands still on an idle cluster.
+    /// The time of `restorable_through_index`, in milliseconds since 1970. It does not advance on an idle cluster.
     pub restorable_through_ms: Option<u64>,
     /// The oldest time from which every later point can be restored, if that is known.
     pub restorable_from_ms: Option<u64>,
-    /// The history that the nodes write: 1 unless they were reverted or cloned.
+    /// The number of the repository's history to which the nodes write: 1 unless they were reverted or cloned.
     pub history: u64,
-    /// How long ago that check began.
+    /// Time since the start of the last successful check of the repository.
     pub checked_age_ms: Option<u64>,
-    /// What it found missing or damaged; empty for nothing.
+    /// What the last check of the repository found missing or damaged; empty if it found nothing.
     pub damage: String,
     /// Why a node cannot check the repository; empty if all can.
     pub check_error: String,
@@ -49,13 +49,13 @@ pub struct Backups {
 /// A full backup.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct LastBackup {
-    /// The log index.
+    /// The last log index that the backup includes.
     pub index: u64,
     /// When it was taken, in milliseconds since 1970.
     pub taken_at_ms: u64,
-    /// How long ago that was.
+    /// Time since the backup was taken.
     pub age_ms: u64,
-    /// The node's id.
+    /// The id of the node that took the backup.
     pub node_id: u64,
 }
 

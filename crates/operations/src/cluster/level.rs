@@ -10,12 +10,12 @@ use crate::span;
 /// The cluster's feature level.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub struct Level {
-    /// `None` if no member of a cluster answers.
+    /// The cluster's feature level; null if no member of a cluster answers.
     pub feature_level: Option<u32>,
     /// True if all members answer and support a higher level.
     pub feature_level_raise_due: bool,
-    /// Time until the leader raises the level by itself, which ends the possibility of a rollback. `None` if no raise
-    /// is due, or a node has turned the automatic raise off.
+    /// Time until the leader raises the level by itself, which ends the possibility of a rollback. Null if no raise is
+    /// due, or a node has turned the automatic raise off.
     pub feature_level_raise_in_ms: Option<u64>,
     /// What to do about it, as the end of a sentence.
     #[serde(skip)]

@@ -7,14 +7,14 @@ use utoipa::ToSchema;
 
 use crate::bytes;
 
-/// The size of a node's log, state and snapshots, before and after.
+/// The size of a node's log, state and snapshots, before and after it has reclaimed disk space.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Reclaimed {
     /// The node's id.
     pub node_id: u64,
-    /// Size before.
+    /// Size before disk space was reclaimed.
     pub bytes_before: u64,
-    /// Size after.
+    /// Size after disk space was reclaimed.
     pub bytes_after: u64,
 }
 

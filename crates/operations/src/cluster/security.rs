@@ -38,24 +38,24 @@ pub struct ListenerSecurity {
     pub certificate_serial: String,
     /// When the certificate expires, in milliseconds since 1970; 0 without one.
     pub certificate_expires_at_ms: u64,
-    /// The same in whole days from now; negative once it has expired.
+    /// Whole days until the certificate expires; negative once it has expired.
     pub certificate_expires_in_days: Option<i64>,
     /// When the CA certificate expires, in milliseconds since 1970; 0 without one.
     pub ca_expires_at_ms: u64,
-    /// The same in whole days from now; negative once it has expired.
+    /// Whole days until the CA certificate expires; negative once it has expired.
     pub ca_expires_in_days: Option<i64>,
     /// Why the files could not be reloaded; empty if they could.
     pub reload_error: String,
 }
 
-/// What follows from the reports of all nodes.
+/// Security findings, combined from the reports of all nodes.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub struct ClusterSecurity {
-    /// Modes that differ between nodes, as they do during a rolling change.
+    /// Warnings about security modes that differ between nodes, as they do during a rolling change.
     pub warnings: Vec<String>,
     /// Recent clients without TLS or without an identity.
     pub insecure_clients: Vec<InsecureClient>,
-    /// Number of such clients that are not listed.
+    /// Number of insecure clients that are not listed in `insecure_clients`.
     pub insecure_clients_omitted: u64,
 }
 

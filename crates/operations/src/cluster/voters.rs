@@ -18,11 +18,11 @@ pub(super) const HEARD_MS_MAX: u64 = 1_500;
 pub struct Tolerance {
     /// The number of further voters that may fail without stopping the cluster.
     pub failures: usize,
-    /// The number that the cluster is set up to tolerate.
+    /// The number of failed voters that the cluster is set up to tolerate.
     pub expected: usize,
     /// The number of voters.
     pub voters: usize,
-    /// The number of those that are healthy, have caught up and reach each other.
+    /// The number of voters that are healthy, have caught up and reach each other.
     pub healthy_voters: usize,
 }
 

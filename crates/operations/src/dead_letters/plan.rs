@@ -52,21 +52,23 @@ pub struct DeadLetterPlan {
 pub struct Effect {
     /// Number of dead letters that were examined.
     pub examined: u64,
-    /// Number of those that were redriven or discarded.
+    /// Number of dead letters that were redriven or discarded.
     pub changed: u64,
     /// Number of redrives that keep their sequence, and so their order.
     pub in_place: u64,
-    /// Number of redrives that go to the tail, behind later messages.
+    /// Number of redrives that join the end of the queue, behind later messages.
     pub at_tail: u64,
     /// Number of redrives that are delivered after a later message with the same key.
     pub overtaken_by_key: u64,
-    /// Number of redrives for which that is not known, because later records have expired.
+    /// Number of redrives for which it is unknown whether a later message with the same key is delivered first, because
+    /// later records have expired.
     pub unknown_order: u64,
-    /// Number of discards of unreleased messages. An interface that one of them holds continues without it.
+    /// Number of discarded dead letters whose messages were not released yet. An interface that such a message holds
+    /// continues without it.
     pub unblocks: u64,
     /// Number of dead letters that are left out because their key is held.
     pub key_held: u64,
-    /// Number of those that are left out because they are being redriven already, or were resolved meanwhile.
+    /// Number of dead letters that are left out because they are being redriven already, or were resolved meanwhile.
     pub unavailable: u64,
 }
 
@@ -74,9 +76,9 @@ pub struct Effect {
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = DeadLetterOutcome)]
 pub struct Outcome {
-    /// What was asked for.
+    /// The requested action.
     pub action: Action,
-    /// Identifies what was planned. A change that names it is refused if its own plan is another.
+    /// The id of the plan. A request with this `plan_id` is refused if it would do anything else.
     pub plan_id: String,
     /// True if nothing was changed.
     pub dry_run: bool,
@@ -86,11 +88,13 @@ pub struct Outcome {
     pub total: Effect,
     /// Number of interfaces with an error.
     pub failed: u64,
-    /// Number of those on which more may have been changed than was counted.
+    /// Number of interfaces on which a failed call may have been executed, so that more may have changed than was
+    /// counted.
     pub unknown: u64,
     /// The result for each interface, by name.
     pub interfaces: Vec<InterfaceOutcome>,
-    /// Names each stage that a redrive needs and no connected worker serves, and in a dry run why it would be refused.
+    /// A warning for each stage that a redrive needs and no connected worker serves. A dry run also says why the action
+    /// would be refused.
     pub warnings: Vec<String>,
 }
 
@@ -102,7 +106,7 @@ pub struct InterfaceOutcome {
     pub interface: String,
     /// What was done before any error.
     pub effect: Effect,
-    /// Why the rest was not done; empty if there was no error.
+    /// The error that stopped the action on this interface; empty if there was none.
     pub error: String,
     /// True if the call that failed may have been executed, so that `effect` is a minimum.
     pub unknown: bool,

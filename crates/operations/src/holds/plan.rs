@@ -44,7 +44,7 @@ pub enum HoldAction {
 pub struct HoldPlan {
     /// The decision.
     pub decision: HoldAction,
-    /// Identifies what was planned. A change that names it is refused if its own plan is another.
+    /// The id of the plan. A request with this `plan_id` is refused if it would do anything else.
     pub plan_id: String,
     /// At most 50,000 holds, by interface.
     pub holds: Vec<PlannedHold>,
@@ -52,11 +52,11 @@ pub struct HoldPlan {
     pub omitted: u64,
     /// Number of interfaces that `holds` are in.
     pub interfaces: u64,
-    /// Number of messages that wait behind them.
+    /// Number of messages that wait behind the holds.
     pub behind: u64,
-    /// Their 20 most frequent reasons.
+    /// The 20 most frequent reasons of the holds.
     pub reasons: Vec<HoldReason>,
-    /// What the decision does to the order of messages, for people.
+    /// Human-readable descriptions of what the decision does to the order of messages.
     pub effects: Vec<String>,
     /// They send those of `holds` that are `redriven`.
     #[serde(skip)]
@@ -65,13 +65,13 @@ pub struct HoldPlan {
     pub(super) kind: ProblemKind,
 }
 
-/// A hold as it was read. Its key is not included.
+/// A hold in a plan, with its state when the plan was made. The held key is not included.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct PlannedHold {
     /// Name of the interface.
     pub interface: String,
-    /// The interface's id with the cluster's incarnation. A change that names it is refused once the interface has been
-    /// deleted and created again, or restored.
+    /// The interface's id with the cluster's incarnation. A request with this `instance` is refused once the interface
+    /// has been deleted and created again, or restored.
     pub instance: String,
     /// The message that failed.
     pub sequence: u64,
@@ -81,11 +81,11 @@ pub struct PlannedHold {
     pub turn: u32,
     /// The number of a key's hold; 0 for other holds.
     pub generation: u64,
-    /// Number of messages that wait behind it.
+    /// Number of messages that wait behind the hold.
     pub behind: u64,
     /// The id of its reason.
     pub reason_id: String,
-    /// True if a repair sends it, as `ordo dlq redrive` or `ordo resend` does.
+    /// True if the message is sent again by a repair, as with `ordo dlq redrive` or `ordo resend`.
     pub redriven: bool,
     /// True if it is a final rejection.
     pub final_rejection: bool,
@@ -99,25 +99,25 @@ pub struct PlannedHold {
     origin: u64,
 }
 
-/// What became of a plan. `selected` is the sum of `resolved`, `failed`, `unknown` and `unfinished`.
+/// The result of deciding the planned holds. `selected` is the sum of `resolved`, `failed`, `unknown` and `unfinished`.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct HoldOutcome {
     /// The decision.
     pub decision: HoldAction,
     /// Number of selected holds.
     pub selected: u64,
-    /// Number of those that were retried, skipped or exempted from the circuit breaker.
+    /// Number of holds whose messages were retried, skipped or exempted from the circuit breaker.
     pub resolved: u64,
-    /// Number of those that were left unchanged by an error, such as another decision since the plan was made.
+    /// Number of holds that were left unchanged by an error, such as another decision since the plan was made.
     pub failed: u64,
-    /// Number of those whose call got no answer, and may have been executed.
+    /// Number of holds whose call got no answer, and may have been executed.
     pub unknown: u64,
-    /// Number of those that were not attempted: the cluster stopped answering, or the plan was full.
+    /// Number of holds that were not attempted, because the cluster stopped answering or the plan was full.
     pub unfinished: u64,
     /// Number of later delivered messages that are queued again behind the retried ones. Each is sent only if the
     /// stages send a retried one to its destination.
     pub repeated: u64,
-    /// The first 100 of those that failed or are unknown.
+    /// The first 100 of the holds that count as `failed` or `unknown`.
     pub failures: Vec<HoldFailure>,
     /// The error that stopped the work, or else that of the first failure.
     #[serde(skip)]

@@ -12,11 +12,11 @@ use utoipa::ToSchema;
 use super::{RepairPlan, RepairPlanPart};
 use crate::word;
 
-/// A repair's plan, and what has come of it.
+/// A repair's plan and its result.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = RepairReport)]
 pub struct Report {
-    /// Confirms exactly this plan, or continues it. Nothing is sent twice under it.
+    /// The id to pass in order to run exactly this plan, or to continue it. No message is sent twice under one id.
     pub plan_id: String,
     /// True if the originals pass the stages again.
     pub reprocess: bool,
@@ -24,59 +24,63 @@ pub struct Report {
     pub selected: u64,
     /// Number of messages that earlier runs of this plan have sent. They are not in `steps`.
     pub sent_before: u64,
-    /// For a resend one for each interface and destination, and otherwise one for each interface.
+    /// The parts of the plan: for a resend one for each interface and destination, and otherwise one for each
+    /// interface.
     pub steps: Vec<Step>,
     /// Numbers of selected messages that are left out, by the reason.
     pub left_out: BTreeMap<String, u64>,
     /// The messages that are left out or outdated.
     pub findings: Vec<Finding>,
-    /// What the search could not examine.
+    /// Human-readable descriptions of the messages that the search could not examine.
     pub notes: Vec<String>,
-    /// True if it is refused without `repeat_later` or `out_of_order`, because later messages were delivered.
+    /// True if the repair is refused without `repeat_later` or `out_of_order`, because later messages were delivered.
     pub needs_order_choice: bool,
-    /// What it does, for people.
+    /// Human-readable descriptions of what the repair does.
     pub effects: Vec<String>,
-    /// What is unusual about it.
+    /// Human-readable warnings about the repair.
     pub warnings: Vec<String>,
 }
 
-/// What one interface sends.
+/// The part of a repair that concerns one interface.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = RepairStep)]
 pub struct Step {
     /// Name of the interface.
     pub interface: String,
-    /// The repair is refused on any other instance of it.
+    /// The interface's id with the cluster's incarnation. The repair is refused once the interface has been deleted and
+    /// created again, or restored.
     pub instance: String,
-    /// Where the messages go.
+    /// The destinations that get the repaired messages.
     pub destinations: Vec<String>,
-    /// Their number.
+    /// Number of messages that are repaired.
     pub messages: u64,
-    /// For each destination, how many of them it has already.
+    /// For each of `destinations`, the number of the repaired messages that it has received before.
     pub already_delivered: Vec<u64>,
-    /// For each destination, the origins of the first 1,000.
+    /// For each of `destinations`, the origins of the first 1,000 repaired messages that it gets.
     pub origins: Vec<Vec<u64>>,
     /// For each destination, the origins of the first 1,000 later messages that it gets again.
     pub repeated_origins: Vec<Vec<u64>>,
     /// The first new sequence; 0 until there is one.
     pub first_sequence: u64,
-    /// Later messages of the same keys that are delivered already. This and the next counts are sums over the destinations.
+    /// Number of later messages with the same keys that are delivered already, summed over the destinations.
     pub overtaken_by_key: u64,
-    /// Later delivered messages that are sent again.
+    /// Number of later delivered messages that are sent again, summed over the destinations.
     pub repeated: u64,
-    /// Later delivered messages that are not, so that the receiver ends with an earlier message.
+    /// Number of later delivered messages that are not sent again, so that the receiver gets an earlier message last.
+    /// Summed over the destinations.
     pub out_of_order: u64,
-    /// Messages after which records have expired, so that the three counts before may be too low.
+    /// Number of repaired messages whose later messages could not all be examined, for example because records have
+    /// expired. `overtaken_by_key`, `repeated` and `out_of_order` may then be too low. Summed over the destinations.
     pub unknown_order: u64,
-    /// Waiting, parked or failed copies that are replaced.
+    /// Number of waiting, parked or failed copies that are replaced, summed over the destinations.
     pub withdrawn: u64,
-    /// Later undelivered messages that move behind the repaired ones.
+    /// Number of later undelivered messages that move behind the repaired ones, summed over the destinations.
     pub moved: u64,
-    /// Withdrawn or moved messages that may have been sent.
+    /// Number of withdrawn or moved messages that may have been sent, summed over the destinations.
     pub possibly_delivered: u64,
-    /// Why it is not finished; empty otherwise.
+    /// Why this step is not finished; otherwise empty.
     pub error: String,
-    /// True if it may have been executed in spite of the error, in whole or in part.
+    /// True if the step may have been executed in spite of the error, in whole or in part.
     pub unknown: bool,
 }
 
@@ -90,9 +94,9 @@ pub struct Finding {
     pub effect: String,
     /// Such as `cancelled`, `discarded`, `dismissed`, `edited`, `replaced` or `not_kept`.
     pub reason: String,
-    /// Their number.
+    /// Number of messages that this finding applies to.
     pub messages: u64,
-    /// The first 1,000.
+    /// The sequences of the first 1,000 of these messages.
     pub sequences: Vec<u64>,
 }
 

@@ -41,7 +41,7 @@ words! {
 struct CallerIdentity {
     /// Empty if the caller is not authenticated.
     identity: String,
-    /// A name for people.
+    /// A human-readable name of the caller.
     display_name: String,
     /// The groups that an identity provider has named.
     groups: Vec<String>,
@@ -80,7 +80,7 @@ struct TokenQuery {
     /// Tokens after the one with this name.
     #[serde(default)]
     after: String,
-    /// Most tokens; default 1,000.
+    /// Maximum number of tokens; default 1,000.
     #[serde(default)]
     limit: u32,
 }
@@ -110,9 +110,9 @@ async fn list_tokens(caller: Caller, Query(query): Query<TokenQuery>) -> ApiResu
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct CreateToken {
-    /// Its identity will be `token:` and this name.
+    /// Name of the token. Its identity will be `token:` followed by this name.
     name: String,
-    /// From a second to ten years.
+    /// How long the token is valid, from a second to ten years.
     valid_for_ms: u64,
 }
 
@@ -159,7 +159,7 @@ struct GrantQuery {
     /// Grants of the identities after this one.
     #[serde(default)]
     after: String,
-    /// Most identities; default 1,000.
+    /// Maximum number of identities; default 1,000.
     #[serde(default)]
     limit: u32,
 }
@@ -232,7 +232,7 @@ struct GrantOptions {
 struct RoleGranted {
     /// False if the grant existed already.
     changed: bool,
-    /// Number of interfaces in its scope now.
+    /// Number of interfaces that the grant currently covers.
     interfaces: u64,
 }
 
@@ -285,9 +285,9 @@ struct AccessQuery {
 #[derive(Serialize, ToSchema)]
 struct AccessDecision {
     allowed: bool,
-    /// Why it is allowed or denied.
+    /// Why the access is allowed or denied.
     text: String,
-    /// A grant that allows it.
+    /// A grant that allows the access.
     grant: Option<GrantRow>,
 }
 
@@ -315,7 +315,7 @@ async fn check_access(
 
 #[derive(Serialize, ToSchema)]
 struct DeniedCertificates {
-    /// Their serial numbers, in hexadecimal.
+    /// The serial numbers of the denied certificates, in hexadecimal.
     serials: Vec<String>,
 }
 
@@ -330,9 +330,9 @@ async fn list_denied_certificates(caller: Caller) -> ApiResult<DeniedCertificate
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct DenyCertificate {
-    /// Its serial number, in hexadecimal.
+    /// The certificate's serial number, in hexadecimal.
     serial: String,
-    /// False allows it again.
+    /// True to deny the certificate; false to allow it again.
     denied: bool,
 }
 

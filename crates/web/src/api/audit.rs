@@ -31,7 +31,7 @@ struct AuditQuery {
     /// Only rows after this number.
     #[serde(default)]
     after: u64,
-    /// The `incarnation` with which `after` was read. The call fails with 409 if a restore has lost that row.
+    /// The `incarnation` of the response that `after` is from. The call fails with 409 if a restore has lost that row.
     #[serde(default)]
     incarnation: u32,
     /// Only rows before this number.
@@ -46,7 +46,7 @@ struct AuditQuery {
     /// Only rows about interfaces whose names begin with this.
     #[serde(default)]
     prefix: String,
-    /// Most rows; default 1,000, at most 10,000.
+    /// Maximum number of rows; default 1,000, at most 10,000.
     #[serde(default)]
     limit: u32,
 }
@@ -56,7 +56,7 @@ struct AuditPage {
     rows: Vec<AuditRow>,
     /// True if there are more rows to examine. A filtered page may be empty although later ones are not.
     more: bool,
-    /// The `after` of the next request, or with `newest_first` its `before`.
+    /// The value to pass as `after` in the next request, or as `before` if that request has `newest_first`.
     through_number: u64,
     /// True if rows or their details are left out, because the caller is not a reader on all interfaces.
     filtered: bool,
@@ -119,7 +119,7 @@ async fn verify_audit_rows(caller: Caller) -> ApiResult<ChainVerdict> {
 #[derive(Serialize, ToSchema)]
 struct InterfaceAccount {
     destinations: Vec<AccountRow>,
-    /// What does not add up; null if every message is accounted for.
+    /// A description of the discrepancy; null if every message is accounted for.
     problem: Option<String>,
 }
 
@@ -140,7 +140,7 @@ async fn account_for_messages(
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct SetRetention {
-    /// From 1 to 3,660.
+    /// Days for which audit rows are kept, from 1 to 3,660.
     days: u32,
 }
 

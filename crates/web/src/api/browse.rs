@@ -57,10 +57,10 @@ struct ListMessages {
     #[serde(default)]
     accepted_before_ms: u64,
     outcome: Option<ListedOutcome>,
-    /// Only messages that are meant for this destination. `outcome` and `answer` are then about it.
+    /// Only messages that are meant for this destination. `outcome` and `answer` then refer to this destination.
     #[schema(min_length = 1)]
     destination: Option<String>,
-    /// Needs the role `reader`.
+    /// Only messages with this key. Needs the role `reader`.
     key: Option<String>,
     header: Option<HeaderMatch>,
     /// The kept payload contains this text. Needs the role `reader`.
@@ -72,10 +72,10 @@ struct ListMessages {
     /// Apply `payload_text` or `payload_field` to the payloads as they were ingested.
     #[serde(default)]
     in_original: bool,
-    /// Most messages. For a list: default 100, at most 1,000. For an export: default and at most 10,000.
+    /// Maximum number of messages. For a list: default 100, at most 1,000. For an export: default and at most 10,000.
     #[serde(default)]
     limit: u32,
-    /// A cursor of a response to the same filters; empty for the newest messages.
+    /// A cursor from an earlier response with the same filters; empty for the newest messages.
     #[serde(default)]
     cursor: String,
     /// For a list: also count the matches of all pages.

@@ -45,12 +45,13 @@ struct UpdateInterfaces {
     #[serde(default)]
     all: bool,
     settings: InterfaceSettings,
-    /// The `plan_id` of a dry run. The call fails with 409 if it would not do the same, on the same instances.
+    /// The `plan_id` of a dry run. The call fails with 409 if it would not do what the dry run showed, or if an
+    /// interface has since been deleted and created again, or restored.
     plan_id: Option<String>,
     /// Allow changes that release held messages.
     #[serde(default)]
     release_held: bool,
-    /// Allow changing stages while there are messages or dead letters, which keep theirs.
+    /// Allow changing the stages while there are messages or dead letters. Those keep their previous stages.
     #[serde(default)]
     live: bool,
     /// Allow removing destinations that have unacknowledged messages or dead letters.
@@ -134,7 +135,8 @@ struct ApplyQuery {
     /// The file is about the interfaces whose names begin with this. Default: all.
     #[param(min_length = 1)]
     prefix: Option<String>,
-    /// The `plan_id` of a dry run. The call fails with 409 if it would not do the same, on the same instances.
+    /// The `plan_id` of a dry run. The call fails with 409 if it would not do what the dry run showed, or if an
+    /// interface has since been deleted and created again, or restored.
     plan_id: Option<String>,
     /// Delete the interfaces that the file does not have, except those with `managed_by` or a name under `jms-bridge/`.
     #[serde(default)]
@@ -148,7 +150,7 @@ struct ApplyQuery {
     /// Allow changes that release held messages.
     #[serde(default)]
     release_held: bool,
-    /// Allow changing stages while there are messages or dead letters, which keep theirs.
+    /// Allow changing the stages while there are messages or dead letters. Those keep their previous stages.
     #[serde(default)]
     live: bool,
     /// Change nothing, and only report the differences.
@@ -235,10 +237,11 @@ async fn export_interfaces(
 #[serde(deny_unknown_fields)]
 struct ReleaseInterfaces {
     interface: Option<String>,
-    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
-    /// created again, or restored.
+    /// The interface's `instance` from an earlier response. The call fails with 409 if the interface has since been
+    /// deleted and created again, or restored.
     instance: Option<String>,
-    /// The `plan_id` of a dry run. The call fails with 409 if it would not do the same, on the same instances.
+    /// The `plan_id` of a dry run. The call fails with 409 if it would not do what the dry run showed, or if an
+    /// interface has since been deleted and created again, or restored.
     plan_id: Option<String>,
     /// The interfaces whose names begin with this.
     prefix: Option<String>,
@@ -256,21 +259,21 @@ struct ReleaseInterfaces {
     dry_run: bool,
 }
 
-/// Numbers of interfaces.
+/// The result of ending the holds that a restore has put on interfaces.
 #[derive(Serialize, ToSchema)]
 struct InterfacesReleased {
     dry_run: bool,
-    /// Identifies what was planned; empty unless the request has `dry_run` or `plan_id`, and no `interface`.
+    /// The id of the plan. Empty if the request names an `interface`, or has neither `dry_run` nor `plan_id`.
     plan_id: String,
-    /// Those that were examined.
+    /// Number of interfaces that were examined.
     interfaces: u64,
     ingest_released: u64,
     delivery_released: u64,
-    /// Those whose ingest stays held.
+    /// Number of examined interfaces whose ingest is still held after this call.
     ingest_held: u64,
-    /// Those whose delivery stays held.
+    /// Number of examined interfaces whose delivery is still held after this call.
     delivery_held: u64,
-    /// Destinations that stay held because their receivers are ahead.
+    /// Number of destinations that stay held because their receivers are ahead of the restored cluster.
     receivers_ahead: u64,
 }
 

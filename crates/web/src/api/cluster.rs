@@ -122,9 +122,9 @@ async fn reclaim_disk(
 #[serde(deny_unknown_fields)]
 struct AddNode {
     node_id: u64,
-    /// Its address for other nodes, as `host:port`.
+    /// The address at which other nodes reach the new node, as `host:port`.
     peer_address: String,
-    /// Its address for clients.
+    /// The address at which clients reach the new node.
     #[serde(default)]
     public_address: String,
     /// First remove a member with this id and another data directory.
@@ -173,9 +173,9 @@ async fn promote_node(
 #[serde(deny_unknown_fields)]
 struct MoveNode {
     node_id: u64,
-    /// Its new address for other nodes, as `host:port`.
+    /// The new address at which other nodes reach the node, as `host:port`.
     peer_address: String,
-    /// Its new address for clients; default: what the node says.
+    /// The new address at which clients reach the node. Default: the address that the node reports.
     #[serde(default)]
     public_address: String,
 }
@@ -214,7 +214,7 @@ struct RebuildNode {
 struct RebuildProgress {
     /// `dropping`, `catching_up` or `done`.
     step: String,
-    /// To be passed to the next call.
+    /// The value to pass as `peer_address` in the next call.
     peer_address: String,
     /// True if the node votes when the rebuild is done.
     voter: bool,

@@ -54,17 +54,18 @@ words! {
 struct LetterFilter {
     /// The id of a group, from a summary or a problem, or that of one of a group's exact `reasons`.
     group: Option<String>,
-    /// With `group`: the `last_failed_at_ms` of its problem, to match only what that has counted.
+    /// With `group`: pass the `last_failed_at_ms` of the group's problem to select only the dead letters that the
+    /// problem has counted.
     #[serde(default)]
     as_counted: u64,
-    /// The stage in which they failed.
+    /// Only dead letters that failed in this stage.
     stage: Option<String>,
-    /// The destination that refused them.
+    /// Only dead letters that this destination refused.
     destination: Option<String>,
     cause: Option<CauseName>,
-    /// A part of the reason, in lower or upper case.
+    /// Only dead letters whose reason contains this text, ignoring case.
     reason: Option<String>,
-    /// Needs the role `reader`, and is audited.
+    /// Only dead letters with this key. Needs the role `reader`, and is audited.
     key: Option<String>,
     /// Failed at or after this time.
     #[serde(default)]
@@ -115,7 +116,7 @@ struct SearchDeadLetters {
     interface: String,
     #[serde(default)]
     filter: LetterFilter,
-    /// About this many; default 100, at most 1,000.
+    /// Approximate number of dead letters on a page; default 100, at most 1,000.
     #[serde(default)]
     limit: u32,
     /// The `next_cursor` of the previous page.
@@ -188,13 +189,15 @@ struct ChangeDeadLetters {
     /// Change nothing, and only report the effect.
     #[serde(default)]
     dry_run: bool,
-    /// The `plan_id` of a dry run. The call fails with 409 if it would not do the same, on the same instances.
+    /// The `plan_id` of a dry run. The call fails with 409 if it would not do what the dry run showed, or if an
+    /// interface has since been deleted and created again, or restored.
     plan_id: Option<String>,
-    /// If later messages of the same keys were delivered, send them again afterward. After a message without a key,
-    /// those are all later ones.
+    /// If later messages with the same keys were delivered, send them again afterward, to restore the order. For a
+    /// message without a key, this applies to all later messages.
     #[serde(default)]
     repeat_later: bool,
-    /// Send although they were. With neither option, the call then fails with 409 and changes nothing.
+    /// Send the messages even if later messages with the same keys were delivered, and do not send those again. Without
+    /// this option or `repeat_later`, such a call fails with 409 and changes nothing.
     #[serde(default)]
     out_of_order: bool,
 }
@@ -283,7 +286,7 @@ struct DeadLetterQuery {
     interface: String,
     /// The message's sequence.
     sequence: u64,
-    /// The destination that refused it; empty if it failed in a stage.
+    /// The destination that refused the message; empty if the message failed in a stage.
     #[serde(default)]
     destination: String,
 }
@@ -309,36 +312,37 @@ async fn get_dead_letter(
 #[serde(deny_unknown_fields)]
 struct RedriveDeadLetter {
     interface: String,
-    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
-    /// created again, or restored.
+    /// The interface's `instance` from an earlier response. The call fails with 409 if the interface has since been
+    /// deleted and created again, or restored.
     instance: Option<String>,
     sequence: u64,
-    /// The destination that refused it; empty if it failed in a stage.
+    /// The destination that refused the message; empty if the message failed in a stage.
     #[serde(default)]
     destination: String,
-    /// The turn as it was read. The call fails with 409 if another decision came first. 0: any turn.
+    /// The `turn` from an earlier response. The call fails with 409 if another decision came first. 0: any turn.
     #[serde(default)]
     turn: u32,
-    /// Fail with 409 instead of redriving it at the tail.
+    /// Fail with 409 if the message cannot keep its sequence, instead of appending it to the end of the queue.
     #[serde(default)]
     in_place_only: bool,
     edit: Option<ContentsEdit>,
-    /// If later messages of the same keys were delivered, send them again afterward. After a message without a key,
-    /// those are all later ones.
+    /// If later messages with the same keys were delivered, send them again afterward, to restore the order. For a
+    /// message without a key, this applies to all later messages.
     #[serde(default)]
     repeat_later: bool,
-    /// Send although they were. With neither option, the call then fails with 409 and changes nothing.
+    /// Send the messages even if later messages with the same keys were delivered, and do not send those again. Without
+    /// this option or `repeat_later`, such a call fails with 409 and changes nothing.
     #[serde(default)]
     out_of_order: bool,
 }
 
 #[derive(Serialize, ToSchema)]
 struct DeadLetterRedriven {
-    /// True if it kept its sequence; false if it is a new message at the tail.
+    /// True if the message kept its sequence; false if it joined the end of the queue under a new sequence.
     in_place: bool,
-    /// Its sequence now.
+    /// The message's sequence after the redrive.
     sequence: u64,
-    /// Later messages of its key that are delivered before it.
+    /// Number of later messages with the same key that are delivered before the redriven message.
     overtaken_by_key: u64,
     /// True if later records have expired, so that `overtaken_by_key` may be too low.
     is_order_unknown: bool,
@@ -375,14 +379,14 @@ async fn redrive_dead_letter(
 #[serde(deny_unknown_fields)]
 struct DiscardDeadLetter {
     interface: String,
-    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
-    /// created again, or restored.
+    /// The interface's `instance` from an earlier response. The call fails with 409 if the interface has since been
+    /// deleted and created again, or restored.
     instance: Option<String>,
     sequence: u64,
-    /// The destination that refused it; empty if it failed in a stage.
+    /// The destination that refused the message; empty if the message failed in a stage.
     #[serde(default)]
     destination: String,
-    /// The turn as it was read. The call fails with 409 if another decision came first. 0: any turn.
+    /// The `turn` from an earlier response. The call fails with 409 if another decision came first. 0: any turn.
     #[serde(default)]
     turn: u32,
 }

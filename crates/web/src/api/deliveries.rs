@@ -38,11 +38,11 @@ struct DestinationTurn {
 #[serde(deny_unknown_fields)]
 struct ResumeDelivery {
     interface: String,
-    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
-    /// created again, or restored.
+    /// The interface's `instance` from an earlier response. The call fails with 409 if the interface has since been
+    /// deleted and created again, or restored.
     instance: Option<String>,
     destination: String,
-    /// The destination's turn as it was read. The call fails with 409 if it has changed. 0: any turn.
+    /// The destination's `turn` from an earlier response. The call fails with 409 if the turn has changed. 0: any turn.
     #[serde(default)]
     turn: u32,
     /// Also end the hold of a receiver that is ahead after a restore, which then receives messages again.
@@ -78,7 +78,7 @@ async fn resume_delivery(
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct ResumeDeliveries {
-    /// The id of a problem.
+    /// Select the destinations that the problem with this id affects.
     problem: Option<String>,
     /// The interfaces whose names begin with this.
     prefix: Option<String>,
@@ -90,21 +90,22 @@ struct ResumeDeliveries {
     /// Change nothing, and only list the deliveries.
     #[serde(default)]
     dry_run: bool,
-    /// The `plan_id` of a dry run. The call fails with 409 if it would not do the same, on the same instances.
+    /// The `plan_id` of a dry run. The call fails with 409 if it would not do what the dry run showed, or if an
+    /// interface has since been deleted and created again, or restored.
     plan_id: Option<String>,
 }
 
 #[derive(Serialize, ToSchema)]
 struct DeliveriesResumed {
-    /// Identifies what was planned.
+    /// The id of the plan. A request with this `plan_id` is refused if it would do anything else.
     plan_id: String,
     /// The suspended and held destinations that were selected.
     deliveries: Vec<BlockedDelivery>,
-    /// Number of destinations that were left out because their receivers are ahead.
+    /// Number of destinations that were left out because their receivers are ahead of the cluster after a restore.
     ahead: u64,
     /// Number of selected destinations that have an operator hold, which stays.
     operator_holds: u64,
-    /// Null for a dry run.
+    /// The result of resuming the destinations; null for a dry run.
     outcome: Option<ResumeOutcome>,
 }
 
@@ -179,13 +180,13 @@ fn unless_all_failed(mut outcome: ResumeOutcome) -> Result<ResumeOutcome, Proble
 #[serde(deny_unknown_fields)]
 struct SkipDelivery {
     interface: String,
-    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
-    /// created again, or restored.
+    /// The interface's `instance` from an earlier response. The call fails with 409 if the interface has since been
+    /// deleted and created again, or restored.
     instance: Option<String>,
     destination: String,
-    /// The destination's checkpoint + 1.
+    /// The sequence to skip, which must be the destination's checkpoint + 1.
     sequence: u64,
-    /// The destination's turn as it was read. The call fails with 409 if it has changed.
+    /// The destination's `turn` from an earlier response. The call fails with 409 if the turn has changed.
     turn: u32,
 }
 
@@ -207,8 +208,8 @@ async fn skip_delivery(
 #[serde(deny_unknown_fields)]
 struct MarkReceived {
     interface: String,
-    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
-    /// created again, or restored.
+    /// The interface's `instance` from an earlier response. The call fails with 409 if the interface has since been
+    /// deleted and created again, or restored.
     instance: Option<String>,
     destination: String,
     /// The receiver has every message through this sequence.
@@ -248,11 +249,11 @@ struct NoteDelivery {
     interface: String,
     destination: String,
     sequence: u64,
-    /// The epoch under which it was delivered.
+    /// The epoch under which the message was delivered.
     epoch: u64,
     /// The name of the receiver's reply, such as `AE`; at most 32 bytes.
     code: String,
-    /// What it says, without patient data. It is cut to 1,024 bytes.
+    /// The text of the receiver's reply, without patient data. It is cut to 1,024 bytes.
     text: String,
     /// The receiver rejects the message, which is a problem until an operator has dealt with it. The HL7 codes `AE`, `AR`,
     /// `CE` and `CR` imply this.
@@ -287,17 +288,17 @@ async fn note_delivery(
 #[serde(deny_unknown_fields)]
 struct DismissRejections {
     interface: String,
-    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
-    /// created again, or restored.
+    /// The interface's `instance` from an earlier response. The call fails with 409 if the interface has since been
+    /// deleted and created again, or restored.
     instance: Option<String>,
     destination: String,
-    /// 1 to 10,000 sequences. Omit it for all open rejections of the destination.
+    /// The 1 to 10,000 sequences to dismiss. Omit this field to dismiss all open rejections of the destination.
     #[schema(min_items = 1)]
     sequences: Option<Vec<u64>>,
-    /// Dismiss this number of the rejections that match no message instead.
+    /// Dismiss this many of the rejections that match no message, instead of those of known messages.
     #[schema(value_type = Option<u64>, minimum = 1)]
     unmatched: Option<std::num::NonZeroU64>,
-    /// Dismiss the overdue application replies instead.
+    /// Dismiss the overdue application replies instead of rejections.
     #[serde(default)]
     overdue: bool,
 }
@@ -305,7 +306,7 @@ struct DismissRejections {
 #[derive(Serialize, ToSchema)]
 struct RejectionsDismissed {
     dismissed: u64,
-    /// Late rejections of this destination that are still open.
+    /// Number of the destination's late rejections that are still open.
     left: u64,
 }
 

@@ -39,7 +39,7 @@ struct ListHolds {
     /// Only interfaces whose names begin with this.
     #[serde(default)]
     prefix: String,
-    /// About this many; default 1,000.
+    /// Approximate number of holds on a page; default 1,000.
     #[serde(default)]
     limit: u32,
     /// The `next` of the previous page.
@@ -63,11 +63,11 @@ struct HoldPage {
     next: Option<HoldCursor>,
     /// On the first page: the number of interfaces whose ingest is held since a restore.
     ingest_held: u64,
-    /// The same for delivery.
+    /// On the first page: the number of interfaces whose delivery is held since a restore.
     delivery_held: u64,
-    /// The same for operator holds, which are not in `holds`.
+    /// On the first page: the number of interfaces with an operator hold. Those holds are not listed in `holds`.
     operator_held: u64,
-    /// The same for holds by repairs.
+    /// On the first page: the number of interfaces that a repair holds. Those holds are not listed in `holds`.
     repair_held: u64,
 }
 
@@ -131,13 +131,15 @@ struct ResolveHolds {
     /// Change nothing, and only return the plan.
     #[serde(default)]
     dry_run: bool,
-    /// The `plan_id` of a dry run. The call fails with 409 if it would not do the same, on the same instances.
+    /// The `plan_id` of a dry run. The call fails with 409 if it would not do what the dry run showed, or if an
+    /// interface has since been deleted and created again, or restored.
     plan_id: Option<String>,
-    /// If later messages of the same keys were delivered, send them again afterward. After a message without a key,
-    /// those are all later ones.
+    /// If later messages with the same keys were delivered, send them again afterward, to restore the order. For a
+    /// message without a key, this applies to all later messages.
     #[serde(default)]
     repeat_later: bool,
-    /// Send although they were. With neither option, the call then fails with 409 and changes nothing.
+    /// Send the messages even if later messages with the same keys were delivered, and do not send those again. Without
+    /// this option or `repeat_later`, such a call fails with 409 and changes nothing.
     #[serde(default)]
     out_of_order: bool,
 }
@@ -145,7 +147,7 @@ struct ResolveHolds {
 #[derive(Serialize, ToSchema)]
 struct HoldsResolved {
     plan: HoldPlan,
-    /// Null for a dry run.
+    /// The result of deciding the holds; null for a dry run.
     outcome: Option<HoldOutcome>,
 }
 
@@ -240,14 +242,14 @@ impl From<PlanError> for Problem {
 #[serde(deny_unknown_fields)]
 struct ResolveMessage {
     interface: String,
-    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
-    /// created again, or restored.
+    /// The interface's `instance` from an earlier response. The call fails with 409 if the interface has since been
+    /// deleted and created again, or restored.
     instance: Option<String>,
     sequence: u64,
-    /// The destination that refused it; empty if it failed in a stage.
+    /// The destination that refused the message; empty if the message failed in a stage.
     #[serde(default)]
     destination: String,
-    /// The turn as it was read. The call fails with 409 if another decision came first. 0: any turn.
+    /// The `turn` from an earlier response. The call fails with 409 if another decision came first. 0: any turn.
     #[serde(default)]
     turn: u32,
     decision: HoldDecision,
@@ -256,7 +258,7 @@ struct ResolveMessage {
 
 #[derive(Serialize, ToSchema)]
 struct MessageResolved {
-    /// The turn now.
+    /// The turn after the decision.
     turn: u32,
     /// Number of sequences that the decision released.
     released: u64,
@@ -289,30 +291,31 @@ async fn resolve_message(
 #[serde(deny_unknown_fields)]
 struct ResolveKey {
     interface: String,
-    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
-    /// created again, or restored.
+    /// The interface's `instance` from an earlier response. The call fails with 409 if the interface has since been
+    /// deleted and created again, or restored.
     instance: Option<String>,
-    /// The number of the hold, as it was read.
+    /// The hold's `generation` from an earlier response.
     generation: u64,
     /// The destination for which the key is held; empty after a failure in a stage.
     #[serde(default)]
     destination: String,
     decision: HoldDecision,
     edit: Option<ContentsEdit>,
-    /// If later messages of the same keys were delivered, send them again afterward. After a message without a key,
-    /// those are all later ones.
+    /// If later messages with the same keys were delivered, send them again afterward, to restore the order. For a
+    /// message without a key, this applies to all later messages.
     #[serde(default)]
     repeat_later: bool,
-    /// Send although they were. With neither option, the call then fails with 409 and changes nothing.
+    /// Send the messages even if later messages with the same keys were delivered, and do not send those again. Without
+    /// this option or `repeat_later`, such a call fails with 409 and changes nothing.
     #[serde(default)]
     out_of_order: bool,
 }
 
 #[derive(Serialize, ToSchema)]
 struct KeyResolved {
-    /// Where the key's messages entered again.
+    /// The first of the new sequences under which the key's messages joined the end of the queue.
     first_sequence: u64,
-    /// Their number.
+    /// Number of the key's messages that joined the end of the queue.
     messages: u64,
 }
 

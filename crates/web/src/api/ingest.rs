@@ -46,14 +46,15 @@ struct AcceptedMessage {
     message_id: String,
     /// Its position in the interface.
     sequence: u64,
-    /// True if it was known already, and this repeats the first response.
+    /// True if the message had been accepted before, so that this response repeats the first one.
     duplicate: bool,
-    /// Only for a duplicate, and only if true: an operator has discarded a dead letter of the original, or a stage has
-    /// finally rejected it, and the same contents do not bring it back.
+    /// Present only if true: the message is a duplicate of one whose dead letter an operator has discarded, or that a
+    /// stage has finally rejected. Sending the same contents again does not bring that message back.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     original_discarded: Option<bool>,
-    /// Only for a duplicate, and only if true: only one of it and the original has an `Ordo-Key`.
+    /// Present only if true: the message is a duplicate, and either it or the first message has an `Ordo-Key`, but not
+    /// both.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     other_key: Option<bool>,

@@ -61,13 +61,13 @@ struct InterfaceQuery {
     /// Only interfaces in this state.
     #[param(inline)]
     state: Option<StateName>,
-    /// Only those that the problem with this id affects.
+    /// Only interfaces that the problem with this id affects.
     #[serde(default)]
     problem: String,
-    /// Only those that have this stage.
+    /// Only interfaces that have this stage.
     #[serde(default)]
     stage: String,
-    /// Only those that have this destination.
+    /// Only interfaces that have this destination.
     #[serde(default)]
     destination: String,
     /// The order; default `name`.
@@ -79,10 +79,11 @@ struct InterfaceQuery {
     /// Number of matches to skip.
     #[serde(default)]
     offset: u64,
-    /// Only names after this one. In the default order it pages without gaps while interfaces change.
+    /// Only names after this one. With the default `sort`, paging by this parameter misses no interface, even while
+    /// interfaces change.
     #[serde(default)]
     after: String,
-    /// Most interfaces; default 100, at most 1,000.
+    /// Maximum number of interfaces; default 100, at most 1,000.
     #[serde(default)]
     limit: u32,
 }
@@ -124,7 +125,7 @@ struct CreateInterface {
     /// The sequence of its first message, at most 10^14; default 1.
     #[serde(default)]
     first_sequence: u64,
-    /// It accepts nothing until its first sequence is set. Not together with `first_sequence`.
+    /// Make the interface refuse messages until its first sequence is set. Not together with `first_sequence`.
     #[serde(default)]
     first_sequence_pending: bool,
 }
@@ -162,16 +163,17 @@ async fn get_interface(caller: Caller, Query(query): Query<OfInterface>) -> ApiR
 #[serde(deny_unknown_fields)]
 struct UpdateInterface {
     interface: String,
-    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
-    /// created again, or restored.
+    /// The interface's `instance` from an earlier response. The call fails with 409 if the interface has since been
+    /// deleted and created again, or restored.
     instance: Option<String>,
     settings: InterfaceSettings,
-    /// The version as it was read. The call fails with 409 if the settings have changed since.
+    /// The interface's `config_version` from an earlier response. The call fails with 409 if the settings have changed
+    /// since.
     config_version: Option<u64>,
     /// Allow a change that releases a held message.
     #[serde(default)]
     release_held: bool,
-    /// Allow changing stages while there are messages or dead letters, which keep theirs.
+    /// Allow changing the stages while there are messages or dead letters. Those keep their previous stages.
     #[serde(default)]
     live: bool,
     /// Allow removing destinations that have unacknowledged messages or dead letters, which they then never receive.
@@ -184,7 +186,8 @@ struct UpdateInterface {
 struct UpdatedInterface {
     #[serde(flatten)]
     interface: Interface,
-    /// What the update takes away, such as kept payloads, and the stages that it needs and no worker serves.
+    /// Warnings about data that the update removes, such as kept payloads, and about needed stages that no worker
+    /// serves.
     warnings: Vec<String>,
 }
 
@@ -240,10 +243,10 @@ async fn update_interface(
 struct DeleteQuery {
     /// Name of the interface.
     interface: String,
-    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
-    /// created again, or restored.
+    /// The interface's `instance` from an earlier response. The call fails with 409 if the interface has since been
+    /// deleted and created again, or restored.
     instance: Option<String>,
-    /// Also if it has messages or dead letters, which are lost.
+    /// Delete the interface even if it has messages or dead letters, which are then lost.
     #[serde(default)]
     discard: bool,
 }
@@ -345,13 +348,13 @@ async fn get_producer_sequence(
 #[serde(deny_unknown_fields)]
 struct SetProducerSequence {
     interface: String,
-    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
-    /// created again, or restored.
+    /// The interface's `instance` from an earlier response. The call fails with 409 if the interface has since been
+    /// deleted and created again, or restored.
     instance: Option<String>,
     producer: String,
-    /// Its last number as it was read. The call fails with 409 if that has changed.
+    /// The producer's last number from an earlier response. The call fails with 409 if that number has changed.
     from: u64,
-    /// Its last number from now on.
+    /// The new value of the producer's last number.
     to: u64,
 }
 

@@ -126,10 +126,10 @@ struct ContentsQuery {
     /// The version for this destination, if the message was edited for it alone.
     #[serde(default)]
     destination: String,
-    /// Omit it for the message as it is now.
+    /// The part of the message to read. Omit it for the message's current contents.
     #[param(inline)]
     part: Option<ContentsPart>,
-    /// Only the beginning of a longer payload; 0: all of it.
+    /// Return at most this many bytes from the beginning of the payload; 0: the whole payload.
     #[serde(default)]
     payload_bytes_max: u32,
 }
@@ -171,7 +171,7 @@ struct PayloadQuery {
     /// The version for this destination, if the message was edited for it alone.
     #[serde(default)]
     destination: String,
-    /// Omit it for the message as it is now.
+    /// The part of the message to read. Omit it for the message's current contents.
     #[param(inline)]
     part: Option<ContentsPart>,
 }
@@ -221,13 +221,13 @@ struct SearchMessages {
     /// Only this interface.
     #[serde(default)]
     interface: String,
-    /// Tried as control id, key, value of an indexed header, message id and sequence; without the role `reader`, only as
-    /// the last two.
+    /// A text to look for as a control id, key, value of an indexed header, message id and sequence. Without the role
+    /// `reader`, only message ids and sequences are searched.
     #[schema(min_length = 1)]
     text: Option<String>,
     #[schema(format = "uuid")]
     message_id: Option<String>,
-    /// Needs the role `reader`.
+    /// Only messages with this key. Needs the role `reader`.
     key: Option<String>,
     header: Option<HeaderMatch>,
     /// Accepted at or after this time.
@@ -236,7 +236,7 @@ struct SearchMessages {
     /// Accepted before this time.
     #[serde(default)]
     accepted_before_ms: u64,
-    /// Most hits; default 100, at most 1,000.
+    /// Maximum number of hits; default 100, at most 1,000.
     #[serde(default)]
     limit: u32,
     /// The `next_cursor` of the previous page.
@@ -292,15 +292,16 @@ async fn search_messages(
 #[serde(deny_unknown_fields)]
 struct CancelMessage {
     interface: String,
-    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
-    /// created again, or restored.
+    /// The interface's `instance` from an earlier response. The call fails with 409 if the interface has since been
+    /// deleted and created again, or restored.
     instance: Option<String>,
-    /// Give this or `message_id`.
+    /// The message's sequence. Give this or `message_id`.
     #[serde(default)]
     sequence: u64,
     #[schema(format = "uuid")]
     message_id: Option<String>,
-    /// Only for this destination, after the release. Empty: for all, before the release.
+    /// Cancel a released message for this destination only. If empty, an unreleased message is canceled for all
+    /// destinations.
     #[serde(default)]
     destination: String,
 }
@@ -308,7 +309,7 @@ struct CancelMessage {
 #[derive(Serialize, ToSchema)]
 struct MessageCanceled {
     sequence: u64,
-    /// True if the destination's receiver may have it already.
+    /// True if the destination's receiver may already have the message.
     may_have_been_sent: bool,
 }
 
@@ -337,39 +338,40 @@ async fn cancel_message(
 #[serde(deny_unknown_fields)]
 struct ResendMessages {
     interface: String,
-    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
-    /// created again, or restored.
+    /// The interface's `instance` from an earlier response. The call fails with 409 if the interface has since been
+    /// deleted and created again, or restored.
     instance: Option<String>,
     destination: String,
-    /// The first of at most 10,000 sequences.
+    /// The first sequence of the range to resend, which has at most 10,000 sequences.
     #[serde(default)]
     from_sequence: u64,
-    /// The last of them.
+    /// The last sequence of the range to resend.
     #[serde(default)]
     through_sequence: u64,
-    /// In place of the range: 1 to 10,000 sequences.
+    /// The 1 to 10,000 sequences to resend, in place of a range.
     #[serde(default)]
     sequences: Vec<u64>,
-    /// If later messages of the same keys were delivered, send them again afterward. After a message without a key,
-    /// those are all later ones.
+    /// If later messages with the same keys were delivered, send them again afterward, to restore the order. For a
+    /// message without a key, this applies to all later messages.
     #[serde(default)]
     repeat_later: bool,
-    /// Send although they were. With neither option, the call then fails with 409 and changes nothing.
+    /// Send the messages even if later messages with the same keys were delivered, and do not send those again. Without
+    /// this option or `repeat_later`, such a call fails with 409 and changes nothing.
     #[serde(default)]
     out_of_order: bool,
 }
 
 #[derive(Serialize, ToSchema)]
 struct MessagesResent {
-    /// The first of their new sequences.
+    /// The first new sequence of the resent messages.
     first_sequence: u64,
-    /// Their number.
+    /// Number of resent messages.
     messages: u64,
-    /// Later messages of the same keys that the destination receives before them.
+    /// Number of later messages with the same keys that the destination receives before the resent messages.
     overtaken_by_key: u64,
     /// True if later records have expired, so that `overtaken_by_key` may be too low.
     is_order_unknown: bool,
-    /// Says which of the messages are outdated or left out.
+    /// Warnings about the selected messages that are outdated or left out.
     warnings: Vec<String>,
 }
 
@@ -413,21 +415,23 @@ async fn resend_messages(
 #[serde(deny_unknown_fields)]
 struct ReprocessMessages {
     interface: String,
-    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
-    /// created again, or restored.
+    /// The interface's `instance` from an earlier response. The call fails with 409 if the interface has since been
+    /// deleted and created again, or restored.
     instance: Option<String>,
-    /// At least one. Stages may choose among them, and cannot add others.
+    /// The destinations to send the messages to, at least one. Stages may choose among them, and cannot add others.
     destinations: Vec<String>,
-    /// 1 to 10,000 sequences that these destinations are done with. Of several with one origin, only the last counts.
+    /// 1 to 10,000 sequences that the `destinations` have finished. Of several sequences with one origin, only the last
+    /// counts.
     sequences: Vec<u64>,
     /// Change nothing, and only say what it would do.
     #[serde(default)]
     dry_run: bool,
-    /// If later messages of the same keys were delivered, send them again afterward. After a message without a key,
-    /// those are all later ones.
+    /// If later messages with the same keys were delivered, send them again afterward, to restore the order. For a
+    /// message without a key, this applies to all later messages.
     #[serde(default)]
     repeat_later: bool,
-    /// Send although they were. With neither option, the call then fails with 409 and changes nothing.
+    /// Send the messages even if later messages with the same keys were delivered, and do not send those again. Without
+    /// this option or `repeat_later`, such a call fails with 409 and changes nothing.
     #[serde(default)]
     out_of_order: bool,
 }
@@ -435,21 +439,22 @@ struct ReprocessMessages {
 #[derive(Serialize, ToSchema)]
 struct MessagesReprocessed {
     messages: u64,
-    /// The first of their new sequences; 0 in a dry run.
+    /// The first new sequence of the reprocessed messages; 0 in a dry run.
     first_sequence: u64,
-    /// The last of them.
+    /// The last new sequence of the reprocessed messages; 0 in a dry run.
     last_sequence: u64,
-    /// For each destination of the request, in its order: how many of the messages it has already.
+    /// For each destination, in the order of the request: the number of the reprocessed messages that it has received
+    /// before.
     already_delivered: Vec<u64>,
-    /// Left out, because they were canceled or corrected.
+    /// Number of messages that were left out because they were canceled or corrected.
     cancelled: u64,
-    /// Left out, because they have a dead letter, which has to be redriven instead.
+    /// Number of messages that were left out because they have a dead letter, which has to be redriven instead.
     dead_letters: u64,
-    /// Later messages of the same keys that the destinations receive before them.
+    /// Number of later messages with the same keys that the destinations receive before the reprocessed messages.
     overtaken_by_key: u64,
     /// True if later records have expired, so that `overtaken_by_key` may be too low.
     is_order_unknown: bool,
-    /// Says which of the messages are outdated or left out.
+    /// Warnings about the selected messages that are outdated or left out.
     warnings: Vec<String>,
 }
 
@@ -494,33 +499,36 @@ async fn reprocess_messages(
 #[serde(deny_unknown_fields)]
 struct RepairMessages {
     interface: String,
-    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
-    /// created again, or restored.
+    /// The interface's `instance` from an earlier response. The call fails with 409 if the interface has since been
+    /// deleted and created again, or restored.
     instance: Option<String>,
-    /// Empty for all.
+    /// The destinations to send the messages to; empty for all.
     destinations: Vec<String>,
-    /// At most 200,000, and one for new contents.
+    /// The sequences to repair: at most 200,000, or exactly one if `edit` has a payload.
     sequences: Vec<u64>,
-    /// Without it the messages are resent. With `from_original` they are reprocessed, also if they wait, are parked or
-    /// have failed. With a payload, one delivered message is edited and resent.
+    /// New contents. Without this field, the messages are resent. With `from_original` they are reprocessed, even if
+    /// they are waiting, parked or failed. With a payload, one delivered message is edited and resent.
     edit: Option<values::ContentsEdit>,
     /// With a payload: the new key, as text. Without it the message keeps its old one.
     #[serde(default)]
     key: String,
-    /// If later messages of the same keys were delivered, send them again afterward. After a message without a key,
-    /// those are all later ones.
+    /// If later messages with the same keys were delivered, send them again afterward, to restore the order. For a
+    /// message without a key, this applies to all later messages.
     #[serde(default)]
     repeat_later: bool,
-    /// Send although they were. With neither option, the call then fails with 409 and changes nothing.
+    /// Send the messages even if later messages with the same keys were delivered, and do not send those again. Without
+    /// this option or `repeat_later`, such a call fails with 409 and changes nothing.
     #[serde(default)]
     out_of_order: bool,
-    /// Also send what an operator has withdrawn or replaced, with a warning, as the command line does for named sequences.
+    /// Also send messages that an operator has withdrawn or replaced, with a warning, as the command line does for
+    /// named sequences.
     #[serde(default)]
     even_if_outdated: bool,
     /// Change nothing, and only say what it would do.
     #[serde(default)]
     dry_run: bool,
-    /// The id that a dry run has returned. With it the call does only that, or fails with 409, and can be repeated.
+    /// The `plan_id` of a dry run. The call then does exactly what the dry run showed, or fails with 409, and is safe
+    /// to repeat.
     plan_id: Option<String>,
 }
 

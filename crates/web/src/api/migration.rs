@@ -31,12 +31,12 @@ pub(super) fn routes() -> OpenApiRouter<App> {
 #[serde(deny_unknown_fields)]
 struct HoldDelivery {
     interface: String,
-    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
-    /// created again, or restored.
+    /// The interface's `instance` from an earlier response. The call fails with 409 if the interface has since been
+    /// deleted and created again, or restored.
     instance: Option<String>,
-    /// Default: all its destinations.
+    /// The destination to hold. Default: all destinations of the interface.
     destination: Option<String>,
-    /// Shown with the hold. At most 255 bytes, without patient data.
+    /// The reason to show with the hold. At most 255 bytes, without patient data.
     #[serde(default)]
     reason: String,
 }
@@ -44,7 +44,7 @@ struct HoldDelivery {
 #[derive(Serialize, ToSchema)]
 struct OperatorHoldsChanged {
     interface: Interface,
-    /// The destinations that this call has changed; empty if all were so already.
+    /// The destinations that this call has changed; empty if all were in the requested state already.
     destinations: Vec<String>,
 }
 
@@ -72,13 +72,13 @@ async fn hold_delivery(
 #[serde(deny_unknown_fields)]
 struct EndDeliveryHold {
     interface: String,
-    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
-    /// created again, or restored.
+    /// The interface's `instance` from an earlier response. The call fails with 409 if the interface has since been
+    /// deleted and created again, or restored.
     instance: Option<String>,
-    /// Default: all its destinations.
+    /// The destination whose holds end. Default: all destinations of the interface.
     destination: Option<String>,
-    /// With `destination`: its turn as it was read. The call fails with 409 if it has changed, so that it cannot end a
-    /// later hold. 0: any turn.
+    /// With `destination`: the destination's `turn` from an earlier response. The call fails with 409 if the turn has
+    /// changed, so that it cannot end a later hold. 0: any turn.
     #[serde(default)]
     turn: u32,
     /// End only the holds with exactly this reason, which may be empty. Default: all.
@@ -119,10 +119,11 @@ async fn end_delivery_hold(
 #[serde(deny_unknown_fields)]
 struct SetFirstSequence {
     interface: String,
-    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
-    /// created again, or restored.
+    /// The interface's `instance` from an earlier response. The call fails with 409 if the interface has since been
+    /// deleted and created again, or restored.
     instance: Option<String>,
-    /// 1 to 10^14. The current value is always accepted, and changes nothing unless it is pending.
+    /// The sequence of the interface's first message, from 1 to 10^14. The current value is always accepted, and
+    /// changes nothing unless the first sequence is pending.
     first_sequence: u64,
 }
 
@@ -144,15 +145,15 @@ async fn set_first_sequence(
 #[serde(deny_unknown_fields)]
 struct SwitchInterface {
     interface: String,
-    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
-    /// created again, or restored.
+    /// The interface's `instance` from an earlier response. The call fails with 409 if the interface has since been
+    /// deleted and created again, or restored.
     instance: Option<String>,
 }
 
 #[derive(Serialize, ToSchema)]
 struct InterfaceSwitched {
     interface: Interface,
-    /// False if it was so already.
+    /// False if the call changed nothing, because the requested state had been reached already.
     changed: bool,
 }
 
@@ -195,7 +196,7 @@ async fn switch(
     }))
 }
 
-/// What to do with each interface: the same as the call of that name does with one.
+/// The action for each selected interface. It has the same effect as the call of that name has on a single interface.
 #[derive(Clone, Copy, PartialEq, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 enum ControlAction {
@@ -210,7 +211,8 @@ enum ControlAction {
 #[serde(deny_unknown_fields)]
 struct ControlInterfaces {
     action: ControlAction,
-    /// The id of a problem. For `end_hold` it must be of the kind `operator_hold`, and only its holds end.
+    /// Select the interfaces that the problem with this id affects. For `end_hold`, the problem must be of the kind
+    /// `operator_hold`, and only its holds end.
     problem: Option<String>,
     /// The interfaces whose names begin with this.
     prefix: Option<String>,
@@ -219,20 +221,21 @@ struct ControlInterfaces {
     all: bool,
     /// For `hold` and `end_hold`: only destinations of this name.
     destination: Option<String>,
-    /// For `hold`: shown with the holds. At most 255 bytes, without patient data. For `end_hold`: only the holds
-    /// with exactly this reason.
+    /// For `hold`: the reason to show with the holds, at most 255 bytes and without patient data. For `end_hold`: end
+    /// only the holds with exactly this reason.
     reason: Option<String>,
     /// Change nothing, and only return the plan.
     #[serde(default)]
     dry_run: bool,
-    /// The `plan_id` of a dry run. The call fails with 409 if it would not do the same, on the same instances.
+    /// The `plan_id` of a dry run. The call fails with 409 if it would not do what the dry run showed, or if an
+    /// interface has since been deleted and created again, or restored.
     plan_id: Option<String>,
 }
 
 #[derive(Serialize, ToSchema)]
 struct InterfacesControlled {
     plan: ControlPlan,
-    /// Null for a dry run.
+    /// The result of changing the interfaces; null for a dry run.
     outcome: Option<ControlOutcome>,
 }
 

@@ -27,14 +27,14 @@ pub(super) fn routes() -> OpenApiRouter<App> {
         .routes(routes!(abandon_order))
 }
 
-/// How far an order is.
+/// The progress of a multipart order.
 #[derive(Serialize, ToSchema)]
 struct OrderProgress {
     /// Its sequence; 0 until it is finished.
     sequence: u64,
     /// Number of its items; 0 once it is finished.
     items: u64,
-    /// Their size.
+    /// Total size of the order's items.
     bytes: u64,
 }
 
@@ -64,10 +64,10 @@ struct OrderSequence {
 #[serde(deny_unknown_fields)]
 struct BeginOrder {
     interface: String,
-    /// Becomes the message id.
+    /// The order's id, which becomes the message id.
     #[schema(format = "uuid")]
     order_id: String,
-    /// Time for finishing it; default 24 hours. After that it is kept for an operator.
+    /// Time within which the order must be finished; default 24 hours. After that, the order is kept for an operator.
     #[serde(default)]
     ttl_ms: u64,
     /// The message's key.
@@ -144,7 +144,7 @@ struct FinishOrder {
     interface: String,
     #[schema(format = "uuid")]
     order_id: String,
-    /// The number of items that it must have.
+    /// The number of items that the order must have.
     items: u64,
     /// SHA-256 over the items' payloads in their order, in base64; empty: not compared.
     #[serde(default)]
@@ -152,7 +152,7 @@ struct FinishOrder {
     /// The message's headers, by name. A `traceparent` goes here too.
     #[serde(default, deserialize_with = "values::distinct_names")]
     headers: BTreeMap<String, String>,
-    /// Finish an order whose time has passed. Needs the role `operator`.
+    /// Finish an order that has expired. Needs the role `operator`.
     #[serde(default)]
     expired: bool,
 }
@@ -182,7 +182,7 @@ struct AbandonOrder {
     interface: String,
     #[schema(format = "uuid")]
     order_id: String,
-    /// Abandon an order whose time has passed. Needs the role `operator`.
+    /// Abandon an order that has expired. Needs the role `operator`.
     #[serde(default)]
     expired: bool,
 }
@@ -251,10 +251,10 @@ struct OrderQuery {
     /// Orders after the one with this id.
     #[param(format = "uuid")]
     after: Option<String>,
-    /// Most orders; default 1,000.
+    /// Maximum number of orders; default 1,000.
     #[serde(default)]
     limit: u32,
-    /// Only those whose time has passed.
+    /// Only orders that have expired.
     #[serde(default)]
     expired: bool,
 }

@@ -22,12 +22,13 @@ pub(super) fn routes() -> OpenApiRouter<App> {
 #[serde(deny_unknown_fields)]
 struct DecideRepair {
     interface: String,
-    /// Give up what is left of the repair with this `id`.
+    /// Abandon the remaining steps of the repair that has this `id`.
     abandon: Option<String>,
     /// Complete the repair that is stored or has begun.
     #[serde(default)]
     finish: bool,
-    /// Accept the differences that were listed with this `plan_id`. The call fails with 409 if they have changed.
+    /// Accept the differences between a repair's result and its preview that were listed with this `plan_id`. The call
+    /// fails with 409 if they have changed.
     accept: Option<String>,
 }
 

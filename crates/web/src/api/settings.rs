@@ -7,8 +7,8 @@ use utoipa::ToSchema;
 
 use crate::problem::Problem;
 
-/// Settings of an interface. One that is omitted or null stays as it is, and a number 0 selects the default unless the
-/// field says otherwise. A list is replaced as a whole.
+/// Settings of an interface. A setting that is omitted or null keeps its value, and the number 0 selects the default
+/// unless the field says otherwise. A list is replaced as a whole.
 #[derive(Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct InterfaceSettings {
@@ -22,7 +22,7 @@ pub(super) struct InterfaceSettings {
     destinations: Option<Vec<DestinationSettings>>,
     /// Refuse new messages and assign no work.
     paused: Option<bool>,
-    /// Refuse new messages and finish the others.
+    /// Refuse new messages, and finish those that were accepted.
     draining: Option<bool>,
     /// What a failure in a stage does: `skip`, `hold 2h`, `hold 2h then halt` or `halt`.
     on_failure: Option<String>,
@@ -32,25 +32,25 @@ pub(super) struct InterfaceSettings {
     breaker_failures: Option<u32>,
     /// A failed message holds back only the later ones with its key.
     hold_key: Option<bool>,
-    /// Most unreleased messages.
+    /// Maximum number of unreleased messages.
     window: Option<u32>,
-    /// Most released messages that a destination has not acknowledged.
+    /// Maximum number of released messages that a destination has not acknowledged.
     backlog: Option<u64>,
-    /// Number of finished messages that deduplication knows.
+    /// Number of finished messages that are remembered for deduplication.
     dedup_messages: Option<u32>,
     payload_bytes_max: Option<u32>,
     dead_letters_max: Option<u32>,
     dead_letter_bytes_max: Option<u64>,
     /// How long the payloads of finished messages are kept. Default 24; 0: not at all.
     keep_payload_hours: Option<u32>,
-    /// Payloads are also kept as they were ingested, for as long. Default true, unless no payloads are kept.
+    /// Also keep each payload as it was ingested, for `keep_payload_hours`. Default true, unless no payloads are kept.
     keep_original: Option<bool>,
-    /// How long their records are kept. If it is omitted, a longer `keep_payload_hours` raises it.
+    /// How long the records of finished messages are kept. If this is omitted, a longer `keep_payload_hours` raises it.
     keep_record_hours: Option<u32>,
     /// Hours for which the ids of finished messages are known, from 24 to `keep_record_hours`.
     keep_id_hours: Option<u32>,
-    /// Headers whose values are kept with the records, as columns of a list of messages. They are contents, and live as
-    /// long as the records.
+    /// Headers whose values are kept for as long as the records, and shown as columns in a list of messages. The values
+    /// count as message contents.
     kept_headers: Option<Vec<String>>,
     /// Headers by whose values messages can be found.
     indexed_headers: Option<Vec<String>>,
@@ -62,7 +62,7 @@ pub(super) struct InterfaceSettings {
     managed_by: Option<String>,
 }
 
-/// A stage. A setting that is omitted or null stays as it is in the stage of this name, if there is one.
+/// The settings of a stage. If a stage of this name exists, a setting that is omitted or null keeps its value.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct StageSettings {
@@ -75,15 +75,16 @@ pub(super) struct StageSettings {
     work_ms_max: Option<u32>,
     deadline_ms: Option<u64>,
     pause_ms_max: Option<u32>,
-    /// A worker that serves both may run it at once on the uncommitted result of the stage before it. Not for the first
-    /// stage, or for stages with side effects.
+    /// Let a worker that serves this stage and the previous one run both in one assignment, before the previous stage's
+    /// result is committed. Not for the first stage, or for stages with side effects.
     chained: Option<bool>,
     /// What a rejection leads to: `fail`, or `final` for a skip without a dead letter or a hold. `final` needs kept payloads
     /// and originals.
     on_reject: Option<String>,
 }
 
-/// A destination. A setting that is omitted or null stays as it is in the destination of this name, if there is one.
+/// The settings of a destination. If a destination of this name exists, a setting that is omitted or null keeps its
+/// value.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct DestinationSettings {
@@ -92,7 +93,7 @@ pub(super) struct DestinationSettings {
     max_in_flight: Option<u32>,
     /// What a refusal by the receiver does: `skip`, `hold 2h`, `hold 2h then halt`, `halt` or `hold key`.
     on_failure: Option<String>,
-    /// Most consumers that may vanish with one message in flight. Default 3; 0: no limit.
+    /// Maximum number of consumers that may disappear while one message is in flight. Default 3; 0: no limit.
     max_losses: Option<u32>,
     halt_after_failures: Option<u32>,
     /// What a rejection leads to: `fail`, or `final` for a skip without a dead letter or a hold. `final` needs kept payloads

@@ -86,7 +86,7 @@ struct ClientQuery {
     /// Number of clients to skip.
     #[serde(default)]
     offset: u64,
-    /// Most clients; default 100, at most 1,000.
+    /// Maximum number of clients; default 100, at most 1,000.
     #[serde(default)]
     limit: u32,
 }

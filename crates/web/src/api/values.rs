@@ -42,12 +42,12 @@ pub(super) struct OfInterface {
 /// The result of a change that may be repeated.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Changed {
-    /// False if it was so already.
+    /// False if the call changed nothing, because the requested state had been reached already.
     pub(super) changed: bool,
 }
 
-/// New contents of a message. They replace its payload and all its headers, and unless they are the original, need the
-/// role `reader`.
+/// New contents of a message, which replace its payload and all its headers. Needs the role `reader`, except with
+/// `from_original`.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ContentsEdit {
@@ -59,8 +59,8 @@ pub(super) struct ContentsEdit {
     #[serde(default, deserialize_with = "given_names")]
     #[schema(nullable = false)]
     headers: Option<BTreeMap<String, String>>,
-    /// In place of the other fields: use the contents as they were ingested, and begin again at the first stage. Not for a
-    /// message that holds a destination.
+    /// Use the contents as they were ingested, and begin again at the first stage. Not together with the other fields,
+    /// and not for a message that holds a destination.
     #[serde(default)]
     from_original: bool,
 }
