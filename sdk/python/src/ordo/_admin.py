@@ -148,7 +148,8 @@ class Admin:
             release_held: Allows a change that ends a hold.
             discard: Allows removing destinations that have a backlog or dead letters.
             live: Allows adding, removing and reordering stages while there are messages.
-            update_mask: Changes only these fields, such as "window" or "stages.lease_ms".
+            update_mask: Changes only these fields, such as "window" or "stages.lease_ms". One that is None gets its
+                default.
             safe: Adds the preset, as `create_interface` does. It never shortens a retention, or replaces a policy that
                 holds or halts. Not with `update_mask`.
         """

@@ -124,7 +124,10 @@ def _read_big5(payload: bytes, errors: str) -> str:
 
 @functools.cache
 def _big5() -> dict[str, str]:
-    """Windows' Big5 with the supplement of Hong Kong, which no codec of Python combines. Keys are bytes as Latin-1."""
+    """Windows' Big5 with the supplement of Hong Kong, which no codec of Python combines. Keys are bytes as Latin-1.
+
+    Python's tables lack the 68 characters that Hong Kong added in 2008.
+    """
     characters = {}
     for code in range(0x8140, 0xFEFF):
         pair = code.to_bytes(2, "big")

@@ -44,6 +44,8 @@ final class AbortSignal {
   /**
    * Finishes work whose thread is in {@link System#exit}. That call never returns, and waits for
    * the shutdown hook that waits for the work.
+   *
+   * <p>The work then counts as a failed attempt. Without such a hook, the exit counts as a crash.
    */
   void checkExit() {
     Runnable rest;

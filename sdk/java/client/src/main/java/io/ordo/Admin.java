@@ -215,6 +215,9 @@ public final class Admin {
   /**
    * Sets the sequence of the first message, from 1 to 10^14, of an interface that has never had a
    * message. The current value is always accepted, and changes nothing unless it is pending.
+   *
+   * <p>Set it before a receiver presents the old system's last number as a {@link Position}, or
+   * that position is refused.
    */
   public InterfaceInfo setFirstSequence(String name, long firstSequence) {
     long checked = CreateOptions.defaults().withFirstSequence(firstSequence).firstSequence();

@@ -19,6 +19,10 @@ import java.util.List;
 /**
  * Converts between payloads and text. Nothing is replaced, trimmed or normalized: each method
  * throws a {@link PayloadTextException} instead.
+ *
+ * <p>The JDK's tables of the East Asian sets differ from those of the other clients in some symbols
+ * and private-use characters. After {@code ESC ( J}, a yen sign and an overline cannot be written,
+ * because their bytes are HL7's delimiters.
  */
 public final class Payloads {
   private Payloads() {}

@@ -27,6 +27,7 @@ import java.util.concurrent.ThreadLocalRandom;
  * changed since the base message was written. There is no base until the head first overflows.
  */
 final class StateQueue {
+  /** Beyond this many interfaces, of about 30 bytes and a name each, a position has two parts. */
   static final int HEAD_ENTRIES_MAX = 1024;
 
   private static final String ROUTE_PROPERTY = "OrdoState";

@@ -18,7 +18,7 @@ import java.util.Map;
 
 /**
  * Creates a span for each send, stage and delivery. Those of a message's stages and deliveries are
- * children of its send span, and are current in the handler.
+ * children of its send span, and are current in the handler. A polled delivery's is not current.
  *
  * <pre>{@code
  * OrdoClient.builder().environment().observer(OrdoTracing.create(openTelemetry)).build();
