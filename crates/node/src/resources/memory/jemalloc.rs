@@ -6,6 +6,9 @@ use tikv_jemallocator::Jemalloc;
 
 /// Frames, entries and rows are allocated and freed by the thousand on different threads, which takes a fifth of all
 /// CPU time with the system allocator. RocksDB uses jemalloc too.
+///
+/// Transparent huge pages (`MALLOC_CONF=thp:always,metadata_thp:always`) stay off, because they cost memory and save
+/// almost no CPU time.
 #[global_allocator]
 static ALLOCATOR: Jemalloc = Jemalloc;
 
