@@ -12,6 +12,7 @@ use crate::support::shell::Shell;
 const HANDLER: &str = r#"read -r order
 case $order in
     invalid) echo no test code >&2; exit 65 ;;
+    down) echo maintenance >&2; exit 69 ;;
     crash) echo KeyError >&2; exit 1 ;;
 esac
 echo "$order"
@@ -31,7 +32,7 @@ s/, retry in SPAN//
 
 /// Each wait: the interface, the options with which it is created, its messages, and the kind of its problem.
 /// No name is the prefix of another.
-const WAITS: [(&str, &str, &str, &str); 12] = [
+const WAITS: [(&str, &str, &str, &str); 15] = [
     (
         "stage-hold",
         "--stage check --on-failure halt",
@@ -80,6 +81,14 @@ const WAITS: [(&str, &str, &str, &str); 12] = [
         "crash",
         "message_keeps_failing",
     ),
+    (
+        "limit-of-dead-letters",
+        "--stage check --dead-letters-max 1",
+        "invalid invalid ok",
+        "dead_letter_cap",
+    ),
+    ("stage-outage", "--stage shipper", "down", "stage_suspended"),
+    ("receiver-outage", "", "down ok", "destination_unreachable"),
     ("no-worker", "--stage unserved", "ok ok", "no_workers"),
     ("no-consumer", "", "ok ok", "no_consumer"),
     (
@@ -114,6 +123,7 @@ async fn status_why_and_held_are_as_recorded_for_each_wait() {
     let mut clients = vec![
         shell.start("ordo work --stage check --concurrency 1 --exec 'sh handler'"),
         shell.start("ordo work --stage alone --exec 'sh handler'"),
+        shell.start("ordo work --stage shipper --exec 'sh handler'"),
     ];
     let cluster = shell.nodes.cluster().unwrap();
     let router = cluster.worker().stage_sync("route", |assignment| {
