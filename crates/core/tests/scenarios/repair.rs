@@ -35,9 +35,10 @@ fn dead_letters_are_redriven_all_or_none() {
 #[test]
 fn a_delivered_redrive_ends_its_dead_letter_while_another_destination_is_down() {
     run("
+        raise                           -> done
         interface lab to=his,ris granted -> version 1
         ingest a                        -> 1
-        refused his 1                   -> checkpoint 1
+        refused his 1 own               -> checkpoint 1
         redrive_all 1/his               -> in place above 1, 1 from 2
         dead_letters                    -> 1/his DeliveryRejected as 2
         ack his 2                       -> checkpoint 2

@@ -13,8 +13,12 @@ impl InterfaceModel {
     /// Until nothing changes any more: releases messages, skips them at destinations that do not get them, finishes
     /// them, and checks them for key order. Runs after every command.
     pub fn settle(&mut self, now: u64) {
-        while self.release_one() || self.pass_over_one() || self.finish_one(now) || self.screen() {}
-        self.end_redrives();
+        while self.end_redrives()
+            || self.release_one()
+            || self.pass_over_one()
+            || self.finish_one(now)
+            || self.screen()
+        {}
         self.release_rejected();
         if self.config.keep_payload_hours == 0 {
             self.payloads_gone = self.finished();
@@ -36,8 +40,8 @@ impl InterfaceModel {
         }
     }
 
-    /// Removes each dead letter whose redrive all of its destinations have passed.
-    fn end_redrives(&mut self) {
+    /// Removes each dead letter whose redrive all of its destinations have passed. Returns true if there was one.
+    fn end_redrives(&mut self) -> bool {
         let has_ended = |sequence: &u64| {
             let message = self.message(*sequence).expect("in range");
             let mut own = (0..self.destinations.len())
@@ -51,6 +55,7 @@ impl InterfaceModel {
         let ended: Vec<_> = redrives.filter(has_ended).map(Some).collect();
         self.dead_letters
             .retain(|dead_letter| !ended.contains(&dead_letter.redriven_as));
+        !ended.is_empty()
     }
 
     fn release_one(&mut self) -> bool {

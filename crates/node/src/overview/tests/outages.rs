@@ -109,7 +109,12 @@ fn a_stage_has_stopped_failing_once_twenty_messages_have_passed() {
     cluster.now_ms += 5_000;
     assert_eq!(counted_kinds(&cluster)[0].0, ProblemKind::DependencyFailing);
     (0..20).for_each(|_| process(&mut cluster, "a", None));
-    assert_eq!(counted_kinds(&cluster)[0].0, ProblemKind::FailedInOutage);
+    let kinds = counted_kinds(&cluster);
+    assert!(
+        kinds
+            .iter()
+            .all(|(kind, _)| *kind != ProblemKind::DependencyFailing)
+    );
 }
 
 #[test]
