@@ -266,6 +266,8 @@ impl FeatureLevel {
     /// Below this level, a redriven dead letter is kept until the destinations that do not get its redrive have passed
     /// that too.
     pub(crate) const REDRIVES_END_AT_DESTINATIONS: Self = Self::V10;
+    /// Below this level, an interface without key holds releases a message in front of an earlier origin of its key.
+    pub(crate) const KEY_ORDER_WITHOUT_HOLDS: Self = Self::V10;
 }
 
 impl Default for FeatureLevel {

@@ -129,8 +129,8 @@ impl InterfaceContext<'_> {
     ///
     /// 1. If the key is already held, the message is parked. `Interface::parks` has the exceptions.
     /// 2. If the message has failed and the interface holds keys, a hold of its key begins.
-    /// 3. If the interface holds keys and an earlier origin with the same key has re-entered behind the message, the
-    ///    message moves to the tail. This rule applies from feature level 3 on.
+    /// 3. If an earlier origin with the same key has re-entered behind the message, the message moves to the tail. This
+    ///    rule applies from feature level 3 on, and below level 10 only if the interface holds keys.
     ///
     /// As an example of rule 3, messages 7 and 9 with key A re-enter as 11 and 12 while message 10 has no key yet. A
     /// stage then gives 10 the key A. When the watermark reaches 10, that message moves to 13 and leaves a skip marker.
@@ -150,7 +150,7 @@ impl InterfaceContext<'_> {
             if hold_key && let Some(key) = slot.key().cloned() {
                 self.hold_key(None, key, sequence);
             }
-        } else if hold_key
+        } else if (hold_key || self.level >= FeatureLevel::KEY_ORDER_WITHOUT_HOLDS)
             && self.level >= FeatureLevel::KEY_ORDER_AT_RELEASE
             && interface.overtakes(slot)
         {

@@ -49,6 +49,22 @@ fn a_delivered_redrive_ends_its_dead_letter_while_another_destination_is_down() 
 }
 
 #[test]
+fn a_message_that_gets_its_key_late_moves_behind_a_redrive_without_key_holds() {
+    run("
+        raise                           -> done
+        interface lab stages=check granted -> version 1
+        ingest a key=P                  -> 1
+        ingest b                        -> 2
+        reject 1 check                  -> done
+        redrive_all 1                   -> in place above 1, 1 from 3
+        complete 2 check key=P          -> done
+        watermark                       -> 2
+        complete 3 check                -> done
+        watermark                       -> 4
+    ");
+}
+
+#[test]
 fn a_block_of_dead_letters_needs_capacity_in_the_backlog() {
     run("
         interface lab stages=check backlog=3    -> version 1

@@ -46,9 +46,11 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample
         let mut cancels = history.cancels(sequence);
         let is_apart =
             cancels.any(|cancel| cancel.destination.is_some()) || parked.contains(&sequence);
+        // A repair can move a delivery that is in flight, whose skip marker a position then acknowledges unseen.
+        let is_moved = || history.may_have_moves() && history.may_have_later_copy(sequence);
         let agrees = match message.status {
             MessageStatus::Delivered | MessageStatus::Ready => !skip || is_apart,
-            MessageStatus::Skipped => skip || is_apart || refused(sequence),
+            MessageStatus::Skipped => skip || is_apart || refused(sequence) || is_moved(),
             MessageStatus::Cancelled | MessageStatus::Parked => skip || is_apart,
             MessageStatus::Failed | MessageStatus::Filtered => skip,
             MessageStatus::Pending | MessageStatus::Unknown => false,

@@ -35,3 +35,4 @@ pub(super) const WITHDRAWN_WRITES: FeatureLevel = FeatureLevel::V9;
 pub(super) const SINGLE_ORIGINALS: FeatureLevel = FeatureLevel::V9;
 pub(super) const AWAITED_VERDICTS: FeatureLevel = FeatureLevel::V10;
 pub(super) const REDRIVES_END_AT_DESTINATIONS: FeatureLevel = FeatureLevel::V10;
+pub(super) const KEY_ORDER_WITHOUT_HOLDS: FeatureLevel = FeatureLevel::V10;

@@ -72,7 +72,7 @@ impl InterfaceModel {
         };
         let mut earlier = self.earlier_behind(self.watermark(), head);
         self.level >= levels::KEY_ORDER_AT_RELEASE
-            && self.config.hold_key
+            && (self.config.hold_key || self.level >= levels::KEY_ORDER_WITHOUT_HOLDS)
             && head.status == Status::Ready
             && passes_stages(head)
             && earlier.any(|m| passes_stages(m) && may_come(m))
