@@ -84,7 +84,12 @@ fn snapshot_of(interface: &Interface, view: &LeaderView<'_>) -> RepairSnapshot {
             interface: interface.id,
             destination,
         };
+        let is_being_written = interface.destination(destination).is_some_and(|state| {
+            view.is_with_relay(key, state.checkpoint.next())
+                && view.hold_confirmation(key, state) != v1::HoldConfirmation::Stopped
+        });
         SentDeliveries {
+            is_being_written,
             through: view.sent_through(key),
             is_in_flight: view.in_flight(key) > 0,
         }

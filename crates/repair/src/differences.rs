@@ -9,8 +9,8 @@ use super::families::{DestinationSnapshot, Families, OriginFamily, RepairSnapsho
 use super::plan::LISTED_MAX;
 use super::standing::{DeliveryHistory, DestinationVersion, VersionState};
 use ordo_core::{
-    DestinationNumber, EventKind, MessageKey, NEEDLESS_REPEAT, RepairCheck, RepairVerdict,
-    Sequence, Status, UNREACHED_REPEAT, WaitingPlace,
+    DestinationNumber, DestinationSet, EventKind, MessageKey, NEEDLESS_REPEAT, RepairCheck,
+    RepairVerdict, Sequence, Status, UNREACHED_REPEAT, WaitingPlace,
 };
 use ordo_wire::v1::{self, DifferenceKind, RepairDifference};
 use prost::Message;
@@ -77,7 +77,7 @@ impl<'a> Differences<'a> {
                 rerouted.extend(lost.map(|copy| copy.member.details.planned_as()));
             }
             let found = [
-                outcome_difference(before, checked, target),
+                outcome_difference(self.snapshot, before, checked, target),
                 withdrawal_difference(checked),
                 self.order_difference(family, target.number, checked),
             ];
@@ -260,6 +260,7 @@ fn had_failed(before: &[DestinationVersion<'_>], target: &DestinationSnapshot) -
 /// Compares the outcome, route and key of the newest version with those before the repair, and returns any difference.
 /// Resends of contents that the destination has already received are ignored, so they cannot hide a difference.
 fn outcome_difference<'a>(
+    snapshot: &RepairSnapshot,
     before: &[DestinationVersion<'a>],
     checked: &[DestinationVersion<'a>],
     target: &DestinationSnapshot,
@@ -278,10 +279,18 @@ fn outcome_difference<'a>(
         .last()
         .is_some_and(|earlier| earlier.member.is_rejected_in_stage());
     let is_strict = is_replacement && !was_rejected || target.state.extension.repair_hold.is_some();
-    let was_routed = is_replacement && !was_rejected
-        || before
-            .iter()
-            .any(|earlier| earlier.member.status == Status::Ready);
+    let had_route_here = |earlier: &DestinationVersion<'_>| {
+        let member = earlier.member;
+        let number = (target.state).number_at(member.message.sequence, target.number);
+        let has_route = member.destinations != DestinationSet::ALL
+            || member.stages_passed >= snapshot.config.stages.len();
+        has_route && number.is_none_or(|number| member.destinations.contains(number))
+    };
+    let was_routed =
+        is_replacement && !was_rejected && (before.is_empty() || before.iter().any(had_route_here))
+            || before
+                .iter()
+                .any(|earlier| earlier.member.status == Status::Ready);
     let has_new_key = || {
         let key = member.message.key.as_ref();
         let replaced = before.iter().rfind(|earlier| {

@@ -51,6 +51,7 @@ pub(super) struct DestinationSnapshot {
     /// The last sequence that may have been sent to the destination's consumer.
     pub(super) sent_through: Sequence,
     pub(super) has_deliveries_in_flight: bool,
+    pub(super) is_being_written: bool,
     /// Late rejections up to this time count as dismissed, unless the destination still lists them as open.
     pub(super) all_dismissed_at: Option<WallTime>,
 }
@@ -74,6 +75,8 @@ pub(super) struct FamilyMember {
     pub(super) message: ResendMessage,
     pub(super) is_selected: bool,
     pub(super) status: Status,
+    /// The number of stages that the message has completed.
+    pub(super) stages_passed: usize,
     pub(super) destinations: DestinationSet,
     pub(super) rejected: DestinationSet,
     pub(super) details: Box<MessageDetails>,
@@ -99,6 +102,8 @@ pub struct SentDeliveries {
     pub through: Sequence,
     /// True if a delivery has been sent and not yet answered.
     pub is_in_flight: bool,
+    /// True if a relay may have passed a delivery on to its receiver, and still awaits the reply.
+    pub is_being_written: bool,
 }
 
 impl RepairSnapshot {
@@ -116,6 +121,7 @@ impl RepairSnapshot {
                 state: state.clone(),
                 sent_through: sent.through,
                 has_deliveries_in_flight: sent.is_in_flight,
+                is_being_written: sent.is_being_written,
                 all_dismissed_at: interface
                     .repairs
                     .all_dismissed_at
@@ -521,25 +527,28 @@ async fn members(
         let members = seen
             .into_iter()
             .map(|(sequence, slot, waiting, was_parked_ready)| {
-                let (message, status, destinations, rejected, details) = if let Some(slot) = slot {
-                    (
-                        ResendMessage::of_slot(sequence, &slot),
-                        slot.status,
-                        slot.destinations,
-                        slot.rejected,
-                        slot.details,
-                    )
-                } else if let Some(record) = store.record(id, sequence)? {
-                    (
-                        ResendMessage::of(sequence, &record),
-                        record.status,
-                        record.destinations,
-                        record.rejected,
-                        record.details,
-                    )
-                } else {
-                    return Ok(None);
-                };
+                let (message, stages_passed, status, destinations, rejected, details) =
+                    if let Some(slot) = slot {
+                        (
+                            ResendMessage::of_slot(sequence, &slot),
+                            slot.stage_times().len(),
+                            slot.status,
+                            slot.destinations,
+                            slot.rejected,
+                            slot.details,
+                        )
+                    } else if let Some(record) = store.record(id, sequence)? {
+                        (
+                            ResendMessage::of(sequence, &record),
+                            record.stage_times.len(),
+                            record.status,
+                            record.destinations,
+                            record.rejected,
+                            record.details,
+                        )
+                    } else {
+                        return Ok(None);
+                    };
                 let reachable = MessageDetails::reachable(
                     details.as_deref(),
                     destinations,
@@ -555,6 +564,7 @@ async fn members(
                     message,
                     is_selected: false,
                     status,
+                    stages_passed,
                     destinations,
                     rejected,
                     details: details.unwrap_or_default(),

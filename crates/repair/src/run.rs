@@ -24,6 +24,8 @@ const PLANS_MAX: usize = 8;
 /// interval during that wait.
 const ANSWERS_TIMEOUT: Duration = Duration::from_secs(2);
 const ANSWERS_POLL: Duration = Duration::from_millis(20);
+/// How long to wait for the reply to a message that a relay has written, before the repair is refused.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of times that [`run_to_end`] continues a repair.
 const CONTINUATIONS_MAX: usize = 16;
 
@@ -267,6 +269,9 @@ impl<'a, S: RepairReader, P: RepairProposer> RepairCall<'a, S, P> {
             let mut refusal = None;
             if self.progress.messages == 0 {
                 refusal = self.check_consent(&plan.response, is_new).err();
+                if has_begun && refusal.is_none() {
+                    refusal = self.check_answered(&plan).err();
+                }
                 self.redrives = std::mem::take(&mut plan.redrives);
             }
             if *planned_after.get_or_insert(self.progress.messages) == self.progress.messages {
@@ -323,6 +328,30 @@ impl<'a, S: RepairReader, P: RepairProposer> RepairCall<'a, S, P> {
         check_order(plan.destinations.iter(), request.repeat_later)
     }
 
+    /// Refuses to withdraw a message whose reply a relay awaits. The relay would send the copies on another connection,
+    /// and a slow receiver would file the withdrawn message after them.
+    fn check_answered(&self, plan: &InterfaceRepairPlan) -> Result<(), Failure> {
+        let withdrawn = plan.origins.iter().flat_map(|origin| &origin.possibly_sent);
+        for target in &self.snapshot.targets {
+            let is_written = |at: &&ordo_core::DeadLetterKey| {
+                at.destination == Some(target.number) && at.sequence <= target.sent_through
+            };
+            if target.is_being_written
+                && !self.request.dry_run
+                && let Some(at) = withdrawn.clone().find(is_written)
+            {
+                let text = format!(
+                    "{} has not answered sequence {} yet, and could file it after the copies, so nothing was appended \
+                     here; hold its delivery, and repeat the command once it has answered or you have canceled that \
+                     sequence for it",
+                    target.name, at.sequence
+                );
+                return Err(Failure::new(Reason::Held, text));
+            }
+        }
+        Ok(())
+    }
+
     /// Backs out of a refused repair that has appended nothing, so that the interface can resume. Returns the error
     /// that tells the operator what to do.
     async fn back_out(&mut self, refusal: Failure, has_begun: bool) -> Result<Failure, Failure> {
@@ -347,6 +376,9 @@ impl<'a, S: RepairReader, P: RepairProposer> RepairCall<'a, S, P> {
             store(self.snapshot.id, &self.request)
         };
         self.operator.change(command).await?;
+        if refusal.reason == Reason::Held {
+            return Ok(refusal);
+        }
         let text = "the messages have changed since they were planned, so nothing was appended here and the repair stays \
                     unfinished; `ordo resend --finish --dry-run` shows what it would do now";
         Ok(Failure::new(Reason::Stale, text))
@@ -433,7 +465,9 @@ impl<'a, S: RepairReader, P: RepairProposer> RepairCall<'a, S, P> {
         let is_sending = |snapshot: &RepairSnapshot| {
             snapshot.targets.iter().any(|target| {
                 losing.contains(target.number)
-                    && (target.has_deliveries_in_flight || target.state.operator_hold().is_none())
+                    && (target.has_deliveries_in_flight
+                        || target.is_being_written
+                        || target.state.operator_hold().is_none())
             })
         };
         if !is_busy
@@ -447,15 +481,19 @@ impl<'a, S: RepairReader, P: RepairProposer> RepairCall<'a, S, P> {
             Vec::new(),
         )
         .await?;
-        let deadline = Instant::now() + ANSWERS_TIMEOUT;
+        let began = Instant::now();
         loop {
             self.refresh().await?;
-            let is_in_flight = self
-                .snapshot
-                .targets
-                .iter()
-                .any(|target| target.has_deliveries_in_flight);
-            if !plan.moves_arrivals || !is_in_flight || Instant::now() >= deadline {
+            let is_awaited = |target: &families::DestinationSnapshot| {
+                if target.is_being_written && losing.contains(target.number) {
+                    began.elapsed() < REPLY_TIMEOUT
+                } else {
+                    plan.moves_arrivals
+                        && target.has_deliveries_in_flight
+                        && began.elapsed() < ANSWERS_TIMEOUT
+                }
+            };
+            if !self.snapshot.targets.iter().any(is_awaited) {
                 return Ok(false);
             }
             sleep(ANSWERS_POLL).await;

@@ -27,6 +27,7 @@ fn delivered(sequence: u64) -> FamilyMember {
         },
         is_selected: sequence == 1,
         status: Status::Ready,
+        stages_passed: 1,
         destinations: DestinationSet::ALL,
         rejected: DestinationSet::NONE,
         details: Box::default(),
@@ -55,6 +56,7 @@ fn snapshot(forgotten_through: u64) -> RepairSnapshot {
             state: Default::default(),
             sent_through: Sequence(3),
             has_deliveries_in_flight: false,
+            is_being_written: false,
             all_dismissed_at: None,
         }],
     }
@@ -116,17 +118,15 @@ async fn a_version_does_not_come_back_when_the_record_of_its_replacement_is_gone
 async fn a_message_for_another_destination_follows_one_that_moves_for_all() {
     let ward = DestinationNumber(1);
     let mut snapshot = snapshot(0);
-    let mut config = ordo_core::InterfaceConfig::clone(&snapshot.config);
-    config
-        .destinations
-        .push(ordo_core::DestinationConfig::named("ward"));
-    snapshot.config = config.into();
+    let destinations = &mut std::sync::Arc::make_mut(&mut snapshot.config).destinations;
+    destinations.push(ordo_core::DestinationConfig::named("ward"));
     snapshot.targets.push(DestinationSnapshot {
         number: ward,
         name: "ward".to_owned(),
         state: Default::default(),
         sent_through: Sequence(1),
         has_deliveries_in_flight: false,
+        is_being_written: false,
         all_dismissed_at: None,
     });
     let unreleased = |sequence, status, destinations| {

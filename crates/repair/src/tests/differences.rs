@@ -62,6 +62,9 @@ fn history(text: &str) -> Vec<FamilyMember> {
             _ => {}
         }
         member.status = status;
+        if has("unrouted") {
+            member.stages_passed = 0;
+        }
         // What is `dead` or `held` still waits, and what has `failed` or was `parked` has been replaced.
         if has("dead") || has("held") {
             let copy = WaitingCopy {
@@ -85,6 +88,9 @@ async fn a_difference_is_what_a_destination_gets_otherwise_than_announced() {
     use ordo_wire::v1::DifferenceKind::{
         Failed, Filtered, KeyChanged, OutOfOrder, RoutedElsewhere, Withdrawn,
     };
+    let mut snapshot = snapshot(0);
+    let stages = &mut std::sync::Arc::make_mut(&mut snapshot.config).stages;
+    stages.push(ordo_core::StageConfig::named("route"));
     for (text, expected) in [
         ("1 delivered, 1 copy delivered", None),
         ("1 delivered, 1 copy dead", Some(Failed)),
@@ -102,6 +108,8 @@ async fn a_difference_is_what_a_destination_gets_otherwise_than_announced() {
         ("1 delivered, 1 copy filtered", Some(Filtered)),
         ("1 filtered, 1 copy filtered", None),
         ("1 delivered, 1 copy elsewhere", Some(RoutedElsewhere)),
+        ("1 parked, 1 copy elsewhere", Some(RoutedElsewhere)),
+        ("1 unrouted failed, 1 copy elsewhere", None),
         ("1 elsewhere, 1 copy delivered", None),
         ("1 delivered, 1 copy rekeyed", Some(KeyChanged)),
         ("1 delivered, 1 copy canceled", Some(Withdrawn)),
@@ -115,8 +123,7 @@ async fn a_difference_is_what_a_destination_gets_otherwise_than_announced() {
         ),
     ] {
         let families = families(history(text));
-        let verdict =
-            Differences::find(&snapshot(0), &RepairCheck::default(), Some(&families)).await;
+        let verdict = Differences::find(&snapshot, &RepairCheck::default(), Some(&families)).await;
         let listed = ordo_wire::v1::InterfaceRepair::decode(&verdict.differences[..]).unwrap();
         let kinds: Vec<_> = listed
             .differences

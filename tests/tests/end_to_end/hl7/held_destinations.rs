@@ -216,3 +216,39 @@ async fn an_order_that_is_skipped_or_canceled_while_the_receiver_works_on_it_cou
         .await;
     gateway.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repair_does_not_overtake_an_order_that_the_laboratory_is_still_filing() {
+    let shell = Shell::new().await;
+    let cluster = shell.nodes.cluster().unwrap();
+    orders(&cluster, 3).await;
+    let lab = ScriptedLab::start(|order| match order.control_id.as_str() {
+        "2" => Vec::new(),
+        _ => vec![reply("CA", order)],
+    });
+    let lab = lab.await.unwrap();
+    let settings = format!(
+        "[[send]]\ninterface = \"{INTERFACE}\"\naddress = \"{}\"\nack_ms = 300000\n",
+        lab.address()
+    );
+    let gateway = ordo_tests::mllp::gateway(&shell.nodes, &settings).await;
+    let gateway = gateway.unwrap();
+    eventually("the second order", async || {
+        (ids(&lab).len() == 2).then_some(())
+    })
+    .await;
+    shell
+        .says("ordo resend LAB 1", 4, "has not answered sequence 2")
+        .await;
+    assert_eq!(ids(&lab), ["1", "2"]);
+    shell
+        .ok("set -e
+            ordo delivery hold LAB
+            ordo cancel LAB 2 --destination default
+            ordo resend LAB 1
+            ordo delivery resume LAB")
+        .await;
+    delivered(&cluster.admin(), 5).await;
+    assert_eq!(ids(&lab), ["1", "2", "1", "3"]);
+    gateway.shutdown().await;
+}
