@@ -111,6 +111,7 @@ impl DeadLetterRow {
             return "no: parked because its key is held".to_owned();
         }
         match self.destination.as_str() {
+            "" if self.stage.is_empty() => cause.to_string(),
             "" => format!("{cause} in {}", self.stage),
             destination => format!("{cause} at {destination}"),
         }

@@ -136,6 +136,9 @@ pub struct InterfaceDeadLetters {
     pub through_sequence: u64,
     /// An upper bound of the times at which these dead letters failed, in milliseconds since 1970.
     pub last_failed_at_ms: u64,
+    /// In a summary without a filter: how many of them are being redriven.
+    #[serde(skip)]
+    pub being_redriven: u64,
 }
 
 /// A part of the list of dead letters.
@@ -335,6 +338,7 @@ impl Summary {
                     dead_letters: part.dead_letters,
                     through_sequence: part.through_sequence,
                     last_failed_at_ms: part.last_failed_at_ms,
+                    being_redriven: part.being_redriven,
                 }),
             }
         }

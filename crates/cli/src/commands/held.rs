@@ -202,7 +202,8 @@ fn dead_letter_rows(held: &[Held], interfaces: Vec<InterfaceDeadLetters>) -> Vec
     }
     let rows = interfaces.into_iter().filter_map(|interface| {
         let listed = listed.get(interface.interface.as_str()).copied();
-        let count = interface.dead_letters.saturating_sub(listed.unwrap_or(0));
+        let count =
+            (interface.dead_letters).saturating_sub(listed.unwrap_or(0) + interface.being_redriven);
         (count > 0).then(|| HeldRow::of_dead_letters(interface.interface, count))
     });
     rows.collect()

@@ -243,6 +243,12 @@ impl DeadLetters {
         self.redriven.get(&at).copied()
     }
 
+    /// Returns the number of dead letters that are currently being redriven.
+    #[must_use]
+    pub fn redriven_count(&self) -> usize {
+        self.redriven.len()
+    }
+
     /// Iterates over the dead letters that are currently being redriven.
     pub fn being_redriven(&self) -> impl Iterator<Item = &DeadLetterSummary> {
         self.redriven.keys().filter_map(|at| self.get(*at))

@@ -179,6 +179,7 @@ fn from_groups(
     let mut total = v1::InterfaceDeadLetters {
         interface: interface.name.to_string(),
         instance: instance_of(interface),
+        being_redriven: interface.dead_letters.redriven_count() as u64,
         ..Default::default()
     };
     groups.iter().for_each(|group| add_to(&mut total, group));

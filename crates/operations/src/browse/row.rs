@@ -174,12 +174,17 @@ impl ListedMessage {
         }
     }
 
-    /// Returns the names of the destinations that the message is meant for.
+    /// Returns the names of the destinations that the message is meant for. If it was moved or redriven before a stage
+    /// routed it, those are the destinations of its copy.
     pub fn destinations(&self) -> String {
+        let outcomes = &self.outcome.destinations;
+        let is_routed_to =
+            |name: &&str| outcomes.is_empty() || outcomes.iter().any(|it| it.destination == *name);
         let names = self
             .results
             .iter()
-            .map(|result| result.destination.as_str());
+            .map(|result| result.destination.as_str())
+            .filter(is_routed_to);
         names.collect::<Vec<_>>().join(", ")
     }
 

@@ -457,6 +457,7 @@ mod tests {
                 instance: text(),
                 dead_letters: 3,
                 through_sequence: 17,
+                being_redriven: 0,
                 last_failed_at_ms: 2,
             }],
             complete: false,

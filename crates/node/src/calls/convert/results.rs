@@ -292,7 +292,7 @@ fn describe_unsent(
         (DeliveryState::Cancelled, _) => (v1::Decider::Operator, &[Cancelled]),
         // The message was not parked by a key hold: an operator's repair withdrew or moved it.
         (DeliveryState::Parked, _)
-            if !has(Parked) && (status == Status::Ready || has(Reprocessed)) =>
+            if !has(Parked) && (status == Status::Ready || has(Reprocessed) || has(Redriven)) =>
         {
             (v1::Decider::Operator, &[Redriven, Reprocessed])
         }

@@ -98,7 +98,7 @@ fn state(
         }
         Some(Blocker::ConsumerHold) => format!(" is held until an operator decides{tried}"),
         Some(Blocker::Repair) => {
-            format!(" is held by an unfinished repair, which `ordo repair show` explains; {waits}")
+            format!(" is held for a repair, which `ordo repair show` explains; {waits}")
         }
         Some(Blocker::OperatorHold) => {
             let holds = || interface.holds_of_operators(destination);
@@ -159,9 +159,8 @@ fn state(
 /// Describes a destination that has acknowledged every released sequence.
 fn caught_up(interface: &Interface, destination: &Destination) -> String {
     let checkpoint = destination.checkpoint;
-    match interface
-        .dead_letters
-        .len()
+    let dead_letters = &interface.dead_letters;
+    match (dead_letters.len() - dead_letters.redriven_count())
         .saturating_sub(interface.parked_total())
     {
         0 => format!(" has everything that is released, through sequence {checkpoint}"),

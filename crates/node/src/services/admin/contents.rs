@@ -114,7 +114,7 @@ classify! {
         id stage destination cause reason dead_letters interfaces first_failed_at_ms last_failed_at_ms example_interface
         example_sequence
     }
-    InterfaceDeadLetters { interface dead_letters through_sequence last_failed_at_ms instance }
+    InterfaceDeadLetters { interface dead_letters through_sequence last_failed_at_ms instance being_redriven }
     DiscardDeadLetterResponse {}
     RedriveDeadLetterResponse { in_place sequence overtaken_by_key is_order_unknown }
     RedriveDeadLettersResponse { redrives more being_redriven key_held keys_counted_from stages }

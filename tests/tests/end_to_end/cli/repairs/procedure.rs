@@ -374,7 +374,11 @@ async fn a_misrouted_message_that_was_moved_can_go_to_every_named_destination() 
         .await;
     until_all(&cluster.admin(), |it| it.watermark == 4).await;
     shell
-        .says("ordo cancel lab 2 --destination ris", 4, "names its copy")
+        .says(
+            "ordo cancel lab 2 --destination ris",
+            4,
+            "goes on as sequence",
+        )
         .await;
     let plan = shell.json("ordo resend lab --outcome waiting --reprocess --destination lis --destination ris --dry-run").await;
     assert_eq!(

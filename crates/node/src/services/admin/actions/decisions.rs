@@ -7,8 +7,8 @@ use crate::leader::{DestinationKey, LeaderView};
 use ordo_core::access::Role;
 use ordo_core::limits::KEY_BYTES_MAX;
 use ordo_core::{
-    Cancel, Command, DeadLetterKey, Decision, DestinationNumber, Edit, EventRow, FailCause,
-    Interface, MessageKey, Refusal, Reply, Resolve, ResolveKey,
+    Cancel, Command, DeadLetterKey, Decision, DestinationNumber, Edit, EventKind, EventRow,
+    FailCause, Interface, MessageKey, Refusal, Reply, Resolve, ResolveKey, Sequence,
 };
 use ordo_repair::orders::check_edit;
 use ordo_repair::originals::edit_of_original;
@@ -271,15 +271,25 @@ impl OperatorActions {
             .reader
             .read_interface(&request.interface, true, is_parked)
             .await?;
-        self.change(Command::Cancel(cancel))
-            .await
-            .map_err(|mut failure| {
-                if failure.reason == Reason::SkipMarker {
-                    failure.text +=
-                        "; if it was moved or replaced, `ordo message show` names its copy";
-                }
-                failure
-            })?;
+        if let Err(mut failure) = self.change(Command::Cancel(cancel)).await {
+            let events = self
+                .reader
+                .read_store(move |store| store.events(interface, sequence));
+            if let Some(copy) =
+                replacement_in(&events.await.unwrap_or_default(), &request.destination)
+                && copy > sequence
+                && matches!(
+                    failure.reason,
+                    Reason::SkipMarker | Reason::Released | Reason::Acknowledged
+                )
+            {
+                failure.text = format!(
+                    "nothing was canceled: sequence {sequence} was moved or replaced, and goes on as sequence {copy}; \
+                     cancel that one"
+                );
+            }
+            return Err(failure);
+        }
         let may_have_been_sent = match destination {
             // A cancellation for all destinations happens before the message is released, so nothing was sent. For a
             // parked message, only a skip marker was sent.
@@ -309,6 +319,15 @@ impl OperatorActions {
             may_have_been_sent,
         })
     }
+}
+
+/// Returns the copy that has taken a message's place, at `destination` or at all destinations.
+fn replacement_in(events: &[EventRow], destination: &str) -> Option<Sequence> {
+    let is_replaced = |event: &&EventRow| {
+        matches!(event.kind, EventKind::Redriven | EventKind::Reprocessed)
+            && (destination.is_empty() || event.place.is_empty() || event.place == destination)
+    };
+    events.iter().rfind(is_replaced)?.copy()
 }
 
 /// Returns the new contents of a decision that is not retry, skip or bypass. Fails unless it is an edit that has them.
