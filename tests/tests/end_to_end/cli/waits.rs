@@ -27,6 +27,7 @@ s/([^ ])  +/\1  /g
 /^[0-9]+ of [0-9]+ nodes? up/s/^[^;]*; //
 /^delivery history/,/^$/d
 s/, retry in SPAN//
+s/[0-9]+ retr(y|ies) failed/N retries failed/
 /^to run #1 now/,+1d
 "#;
 
