@@ -35,6 +35,8 @@ pub enum Step {
     Write(Vec<u8>),
     /// Waits for this time.
     Wait(Duration),
+    /// Waits until the test cancels this token.
+    Until(tokio_util::sync::CancellationToken),
     /// Waits until the next order has arrived or the time is up, without reading it.
     AwaitNext,
     /// Closes the connection.
@@ -139,6 +141,7 @@ async fn serve(
                         return;
                     }
                 }
+                Step::Until(token) => token.cancelled().await,
                 Step::Wait(pause) => tokio::time::sleep(pause).await,
                 Step::AwaitNext => {
                     let next = tokio::time::timeout(NEXT_ORDER_MAX, is_there(&stream));

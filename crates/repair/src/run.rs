@@ -342,8 +342,8 @@ impl<'a, S: RepairReader, P: RepairProposer> RepairCall<'a, S, P> {
             {
                 let text = format!(
                     "{} has not answered sequence {} yet, and could file it after the copies, so nothing was appended \
-                     here; hold its delivery, and repeat the command once it has answered or you have canceled that \
-                     sequence for it",
+                     here; with its delivery held, repeat the command once it has answered, or the gateway has \
+                     stopped waiting (setting: ack_ms_max)",
                     target.name, at.sequence
                 );
                 return Err(Failure::new(Reason::Held, text));

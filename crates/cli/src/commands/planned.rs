@@ -205,10 +205,14 @@ async fn execute(admin: &Admin, plan: &mut RepairPlan) -> Result<()> {
         }
     };
     let left = plan.interfaces_left() as u64;
-    let is_stale = result
+    let needs_new_plan = result
         .as_ref()
-        .is_err_and(|error| matches!(error.refusal().reason, Reason::Stale | Reason::OutOfOrder));
-    if left > 0 && !is_stale {
+        .is_err_and(|error| match error.refusal().reason {
+            Reason::Stale | Reason::OutOfOrder => true,
+            Reason::Held => plan.parts.len() == 1,
+            _ => false,
+        });
+    if left > 0 && !needs_new_plan {
         output::note(&format!(
             "not finished: {}. Keep their deliveries held; to continue, {to_continue}",
             counted(left, "interface")

@@ -222,8 +222,10 @@ async fn a_repair_does_not_overtake_an_order_that_the_laboratory_is_still_filing
     let shell = Shell::new().await;
     let cluster = shell.nodes.cluster().unwrap();
     orders(&cluster, 3).await;
-    let lab = ScriptedLab::start(|order| match order.control_id.as_str() {
-        "2" => Vec::new(),
+    let filed = tokio_util::sync::CancellationToken::new();
+    let filing = Step::Until(filed.clone());
+    let lab = ScriptedLab::start(move |order| match order.control_id.as_str() {
+        "2" => vec![filing.clone(), reply("CA", order)],
         _ => vec![reply("CA", order)],
     });
     let lab = lab.await.unwrap();
@@ -241,14 +243,13 @@ async fn a_repair_does_not_overtake_an_order_that_the_laboratory_is_still_filing
         .says("ordo resend LAB 1", 4, "has not answered sequence 2")
         .await;
     assert_eq!(ids(&lab), ["1", "2"]);
+    shell.ok("ordo delivery hold LAB").await;
+    filed.cancel();
+    delivered(&cluster.admin(), 2).await;
     shell
-        .ok("set -e
-            ordo delivery hold LAB
-            ordo cancel LAB 2 --destination default
-            ordo resend LAB 1
-            ordo delivery resume LAB")
+        .ok("ordo resend LAB 1 --repeat-later && ordo delivery resume LAB")
         .await;
-    delivered(&cluster.admin(), 5).await;
-    assert_eq!(ids(&lab), ["1", "2", "1", "3"]);
+    delivered(&cluster.admin(), 6).await;
+    assert_eq!(ids(&lab), ["1", "2", "1", "2", "3"]);
     gateway.shutdown().await;
 }

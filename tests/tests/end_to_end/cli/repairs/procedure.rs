@@ -380,6 +380,9 @@ async fn a_misrouted_message_that_was_moved_can_go_to_every_named_destination() 
             "goes on as sequence",
         )
         .await;
+    shell
+        .says("ordo cancel lab 2", 4, "at ris it goes on as sequence 4")
+        .await;
     let plan = shell.json("ordo resend lab --outcome waiting --reprocess --destination lis --destination ris --dry-run").await;
     assert_eq!(
         plan["steps"][0]["origins"],

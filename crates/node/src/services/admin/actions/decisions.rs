@@ -271,24 +271,17 @@ impl OperatorActions {
             .reader
             .read_interface(&request.interface, true, is_parked)
             .await?;
-        if let Err(mut failure) = self.change(Command::Cancel(cancel)).await {
+        if let Err(failure) = self.change(Command::Cancel(cancel)).await {
             let events = self
                 .reader
                 .read_store(move |store| store.events(interface, sequence));
-            if let Some(copy) =
-                replacement_in(&events.await.unwrap_or_default(), &request.destination)
-                && copy > sequence
-                && matches!(
-                    failure.reason,
-                    Reason::SkipMarker | Reason::Released | Reason::Acknowledged
-                )
-            {
-                failure.text = format!(
-                    "nothing was canceled: sequence {sequence} was moved or replaced, and goes on as sequence {copy}; \
-                     cancel that one"
-                );
-            }
-            return Err(failure);
+            let events = events.await.unwrap_or_default();
+            return Err(match failure.reason {
+                Reason::SkipMarker | Reason::Released | Reason::Acknowledged => {
+                    naming_copy(failure, sequence, &request.destination, &events)
+                }
+                _ => failure,
+            });
         }
         let may_have_been_sent = match destination {
             // A cancellation for all destinations happens before the message is released, so nothing was sent. For a
@@ -321,13 +314,33 @@ impl OperatorActions {
     }
 }
 
-/// Returns the copy that has taken a message's place, at `destination` or at all destinations.
-fn replacement_in(events: &[EventRow], destination: &str) -> Option<Sequence> {
-    let is_replaced = |event: &&EventRow| {
-        matches!(event.kind, EventKind::Redriven | EventKind::Reprocessed)
-            && (destination.is_empty() || event.place.is_empty() || event.place == destination)
-    };
-    events.iter().rfind(is_replaced)?.copy()
+/// Adds to a refused cancellation the copy that has taken the message's place, at `destination` or else anywhere.
+fn naming_copy(
+    mut failure: Failure,
+    sequence: Sequence,
+    destination: &str,
+    events: &[EventRow],
+) -> Failure {
+    let replacement = events.iter().rev().find_map(|event| {
+        let copy = event.copy().filter(|copy| *copy > sequence)?;
+        let is_meant = matches!(event.kind, EventKind::Redriven | EventKind::Reprocessed)
+            && (destination.is_empty() || event.place.is_empty() || event.place == destination);
+        is_meant.then_some((copy, event.place.as_str()))
+    });
+    match replacement {
+        Some((copy, place)) if place.is_empty() || place == destination => {
+            failure.text = format!(
+                "nothing was canceled: sequence {sequence} was moved or replaced, and goes on as sequence {copy}; \
+                 cancel that one, without a destination while it is unreleased"
+            );
+        }
+        Some((copy, place)) => {
+            failure.text +=
+                &format!("; at {place} it goes on as sequence {copy}, which must be canceled too");
+        }
+        None => {}
+    }
+    failure
 }
 
 /// Returns the new contents of a decision that is not retry, skip or bypass. Fails unless it is an edit that has them.
