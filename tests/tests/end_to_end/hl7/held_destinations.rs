@@ -230,7 +230,7 @@ async fn a_repair_does_not_overtake_an_order_that_the_laboratory_is_still_filing
     });
     let lab = lab.await.unwrap();
     let settings = format!(
-        "[[send]]\ninterface = \"{INTERFACE}\"\naddress = \"{}\"\nack_ms = 300000\n",
+        "[[send]]\ninterface = \"{INTERFACE}\"\naddress = \"{}\"\n",
         lab.address()
     );
     let gateway = ordo_tests::mllp::gateway(&shell.nodes, &settings).await;
