@@ -10,7 +10,6 @@ import asyncio
 import gc
 import json
 import shutil
-import signal
 import sys
 import tempfile
 from collections import defaultdict
@@ -18,16 +17,8 @@ from functools import partial
 from pathlib import Path
 
 from measurements import MEASUREMENTS, Figures
-from processes import Processes, RunError
+from processes import Processes, RunError, number
 from scenario import Site
-
-RUN_SECONDS_MAX = 3600
-
-
-def number(least: int, most: int, text: str) -> int:
-    if not (text.isdecimal() and least <= int(text) <= most):
-        raise argparse.ArgumentTypeError(f"{text!r} is not a number from {least} to {most}")
-    return int(text)
 
 
 def parse_plan() -> argparse.Namespace:
@@ -76,22 +67,7 @@ async def measure(site: Site) -> Figures:
 
 async def run(plan: argparse.Namespace, directory: Path) -> Figures:
     site = Site(plan, Processes(plan.program, directory))
-    measuring = asyncio.create_task(measure(site))
-    for stop in (signal.SIGINT, signal.SIGTERM):
-        asyncio.get_running_loop().add_signal_handler(stop, measuring.cancel)
-    try:
-        for _ in range(RUN_SECONDS_MAX):
-            await asyncio.wait([measuring], timeout=1)
-            if measuring.cancelled():
-                raise RunError("interrupted")
-            site.processes.check()
-            site.ledger.check()
-            if measuring.done():
-                return measuring.result()
-        raise RunError(f"the run did not end within {RUN_SECONDS_MAX} s")
-    finally:
-        measuring.cancel()
-        await site.processes.kill_all()
+    return await site.processes.supervise(measure(site), site.ledger.check)
 
 
 def main() -> None:
