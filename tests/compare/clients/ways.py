@@ -199,14 +199,14 @@ async def listing(trial: Trial) -> None:
 
 # Each with the number of messages or interfaces in its large input.
 MEASUREMENTS: dict[str, tuple[Callable[[Trial], Awaitable[None]], int]] = {
-    "python": (partial(python, "asyncio", "asyncio"), 100_000),
-    "blocking": (partial(python, "blocking", "blocking"), 30_000),
-    "send": (partial(python, "send", "blocking `send`"), 3_000),
-    "java": (java, 300_000),
-    "http": (http, 30_000),
-    "webhooks": (webhooks, 50_000),
-    "lines": (lines, 100_000),
-    "work": (work, 10_000),
+    "python": (partial(python, "asyncio", "asyncio"), 50_000),
+    "blocking": (partial(python, "blocking", "blocking"), 5_000),
+    "send": (partial(python, "send", "blocking `send`"), 2_000),
+    "java": (java, 150_000),
+    "http": (http, 15_000),
+    "webhooks": (webhooks, 20_000),
+    "lines": (lines, 50_000),
+    "work": (work, 4_000),
     "apply": (apply, 25_000),
     "resend": (resend, 50_000),
     "list": (listing, 250_000),
