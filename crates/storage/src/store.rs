@@ -350,19 +350,37 @@ impl StateStore {
     }
 
     fn get(&self, key: &Key) -> Result<Option<Row>, StoreError> {
-        let mut bytes = Vec::with_capacity(48);
-        keys::encode(key, &mut bytes);
-        self.read(|engine| match engine.get(&bytes)? {
+        let key = encoded(key);
+        self.read(|engine| self.row_of(&key, engine.get(&key)?))
+    }
+
+    /// Reads the rows of `keys` in one pass, in key order, and returns them in the order of `keys`.
+    fn get_many(&self, keys: impl Iterator<Item = Key>) -> Result<Vec<Option<Row>>, StoreError> {
+        let keys: Vec<_> = keys.map(|key| encoded(&key)).collect();
+        self.read(|engine| {
+            let values = keys.iter().zip(engine.get_many(&keys)?);
+            values.map(|(key, value)| self.row_of(key, value)).collect()
+        })
+    }
+
+    fn row_of(&self, key: &[u8], value: Option<Vec<u8>>) -> Result<Option<Row>, StoreError> {
+        match value {
             None => Ok(None),
             // Reuse the owned buffer as the payload, to avoid the copy that `decode` would make.
-            Some(value) if matches!(key, Key::Payload(..)) => {
+            Some(value) if key[0] == keys::PAYLOAD => {
                 Ok(Some(Row::Payload(rows::payload_of(value))))
             }
-            Some(value) => Ok(Some(self.decode(&bytes, &value)?.1)),
-        })
+            Some(value) => Ok(Some(self.decode(key, &value)?.1)),
+        }
     }
 
     fn decode(&self, key: &[u8], value: &[u8]) -> Result<(Key, Row), StoreError> {
         codec::decode(key, value).map_err(|what| self.inner.backend.damage(what))
     }
+}
+
+fn encoded(key: &Key) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(48);
+    keys::encode(key, &mut bytes);
+    bytes
 }

@@ -684,6 +684,7 @@ impl Dispatcher {
                 message_id: slot.message_id,
                 body: slot.body,
                 header_rows: slot.header_rows,
+                payload_bytes: slot.payload_bytes,
                 lease_ms,
                 stage_generation: chains::generation(interface, slot.stage),
                 needs_evidence: interface.needs_evidence(state.level()),

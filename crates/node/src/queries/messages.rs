@@ -462,7 +462,7 @@ async fn headers(
         body,
         header_rows,
     };
-    prefetch_bodies(context, &[place]).await;
+    prefetch_bodies(context, [(place, 0)]).await;
     let body = context
         .store
         .body(interface, body, header_rows)

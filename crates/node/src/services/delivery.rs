@@ -324,17 +324,23 @@ impl DeliveryStreamTask {
                 .iter()
                 .filter_map(|delivery| match delivery.content {
                     DeliveryContent::Message {
-                        body, header_rows, ..
-                    } => Some(BodyLocation {
-                        interface: granted.interface,
                         body,
                         header_rows,
-                    }),
+                        payload_bytes,
+                        ..
+                    } => {
+                        let place = BodyLocation {
+                            interface: granted.interface,
+                            body,
+                            header_rows,
+                        };
+                        Some((place, payload_bytes))
+                    }
                     DeliveryContent::Skip { .. } => None,
                 })
         });
         let bodies: Vec<_> = bodies.take(FRAME_ITEMS).collect();
-        prefetch_bodies(&self.stream.context, &bodies).await;
+        prefetch_bodies(&self.stream.context, bodies).await;
     }
 
     /// Builds the next response frame from the queued items, up to the frame size limit. Message bodies are read from
@@ -644,6 +650,7 @@ mod tests {
         let content = DeliveryContent::Message {
             body: BodyId::of(Sequence(4)).edited(5),
             header_rows: 1,
+            payload_bytes: 7,
             accepted_at: WallTime(6),
             redrive_of: Sequence(7),
             corrects: Sequence(8),

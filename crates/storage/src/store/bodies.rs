@@ -4,9 +4,9 @@
 //! read a body. A missing body indicates corruption only on the machine thread, because on other threads the message
 //! may have finished in the meantime.
 
-use super::cache::BodyCache;
+use super::StateStore;
+use super::cache::{BodyCache, BodyRows};
 use super::warm::BodyLocation;
-use super::{StateStore, keys};
 use crate::error::StoreError;
 use bytes::Bytes;
 use ordo_core::{
@@ -87,17 +87,49 @@ impl StateStore {
         if let Some((payload, headers)) = large {
             return Ok(Some(read(&payload, headers)));
         }
-        let Some(payload) = self.first_payload(interface, body.payload_ids())? else {
-            return Ok(None);
+        let place = BodyLocation {
+            interface,
+            body,
+            header_rows,
         };
-        let mut headers = Vec::new();
-        for row in (0..64u8).filter(|row| header_rows & (1 << row) != 0) {
-            match self.get(&Key::Headers(interface, body, row))? {
-                Some(Row::Headers(stored)) => headers.push((row, stored)),
-                _ => return Ok(None),
-            }
-        }
-        Ok(Some(read(&payload, merge_headers(body.edits(), headers))))
+        let rows = self.read_bodies(&[place])?.pop().flatten();
+        Ok(rows.map(|rows| read(&rows.payload, merge_headers(body.edits(), rows.headers))))
+    }
+
+    /// Reads bodies from the store, bypassing the cache. The result has one element for each place, which is `None` if
+    /// the body has been deleted.
+    pub(super) fn read_bodies(
+        &self,
+        places: &[BodyLocation],
+    ) -> Result<Vec<Option<BodyRows>>, StoreError> {
+        let header_rows = |place: &BodyLocation| {
+            let rows = place.header_rows;
+            (0..64 - rows.leading_zeros() as u8).filter(move |row| rows & (1 << row) != 0)
+        };
+        let keys = places.iter().flat_map(|place| {
+            let payloads = place
+                .body
+                .payload_ids()
+                .map(|id| Key::Payload(place.interface, id));
+            let headers =
+                header_rows(place).map(|row| Key::Headers(place.interface, place.body, row));
+            payloads.into_iter().chain(headers)
+        });
+        let mut rows = self.get_many(keys)?.into_iter();
+        let bodies = places.iter().map(|place| {
+            let (current, original) = (rows.next()?, rows.next()?);
+            let headers: Vec<_> = header_rows(place).zip(&mut rows).collect();
+            let headers = headers.into_iter().map(|(row, stored)| match stored {
+                Some(Row::Headers(headers)) => Some((row, headers)),
+                _ => None,
+            });
+            let Row::Payload(payload) = current.or(original)? else {
+                return None;
+            };
+            let headers = headers.collect::<Option<_>>()?;
+            Some(BodyRows { payload, headers })
+        });
+        Ok(bodies.collect())
     }
 
     /// Returns the payload with which the message `origin` was ingested. Returns `None` if the payload has been
@@ -118,19 +150,9 @@ impl StateStore {
         interface: InterfaceId,
         body: BodyId,
     ) -> Result<Option<Bytes>, StoreError> {
-        let stored = self.first_payload(interface, [body.original(), body])?;
-        Ok(stored.and_then(|stored| (stored.row == 0).then_some(stored.payload)))
-    }
-
-    /// Returns the payload of the first of `bodies` that has a stored payload.
-    fn first_payload(
-        &self,
-        interface: InterfaceId,
-        bodies: [BodyId; 2],
-    ) -> Result<Option<PayloadRow>, StoreError> {
-        for body in bodies {
+        for body in [body.original(), body] {
             if let Some(Row::Payload(stored)) = self.get(&Key::Payload(interface, body))? {
-                return Ok(Some(stored));
+                return Ok((stored.row == 0).then_some(stored.payload));
             }
         }
         Ok(None)
@@ -212,15 +234,6 @@ impl StateStore {
     /// Returns the semaphore that limits the number of concurrent prefetches of message bodies.
     pub(crate) fn readers(&self) -> &Semaphore {
         &self.inner.readers
-    }
-
-    /// Reads the value of `key` and returns its length, or `None` if the key is missing or the read fails. Used for
-    /// prefetching, so errors are left to the actual read that follows.
-    pub(crate) fn stored_bytes(&self, key: &Key) -> Option<usize> {
-        let mut bytes = Vec::with_capacity(48);
-        keys::encode(key, &mut bytes);
-        let value = self.engine().get(&bytes);
-        value.ok().flatten().map(|value| value.len())
     }
 }
 

@@ -1,8 +1,12 @@
-//! Caches the bodies (payloads and headers) of recent messages, so that assigning a newly accepted message needs no
-//! disk read.
+//! Caches the bodies (payloads and headers) of unfinished messages, so that a body is read from the disk at most once on
+//! its way through the stages and to its destinations.
 //!
-//! Most bodies are needed soon after ingest and never after delivery. The cache is therefore filled by apply and not by
-//! reads, a deleted body is removed at once, and the oldest body is evicted first when the cache is full.
+//! Apply adds a new body while there is room, and removes it when its message is finished. A body that a stream has read
+//! from the store is always added, and evicts the oldest ones. New messages therefore never evict the backlog that is
+//! being worked on.
+//!
+//! A read runs without the cache's lock, so apply may change the body meanwhile. The reader therefore first *reserves*
+//! an entry. Any change of the body ends the reservation, and the result of the read is then dropped.
 
 use bytes::Bytes;
 use foldhash::{HashMap, HashMapExt};
@@ -24,11 +28,11 @@ const TRIM_KEYS_MAX: usize = 8;
 
 type BodyKey = (InterfaceId, BodyId);
 
-/// A cache of message payloads and headers, with a size limit in bytes and first-in, first-out eviction.
+/// A cache of message payloads and headers, with a size limit in bytes.
 ///
 /// The hash map is never iterated, so its random order can't affect determinism.
 pub(crate) struct BodyCache {
-    bodies: HashMap<BodyKey, CachedBody>,
+    bodies: HashMap<BodyKey, CacheEntry>,
     /// The eviction queue: keys in insertion order, each with the entry's serial number. A removed body's key stays
     /// until it reaches the front, and the serial number distinguishes that stale key from a later body with the same
     /// key.
@@ -39,16 +43,29 @@ pub(crate) struct BodyCache {
     is_on: bool,
 }
 
-struct CachedBody {
+/// The rows of one body.
+pub(crate) struct BodyRows {
+    pub(crate) payload: PayloadRow,
+    /// The header rows, sorted by row number. Row 0 has the ingested headers, and row n has the changes made by stage
+    /// n - 1.
+    pub(crate) headers: Vec<(u8, Vec<Header>)>,
+}
+
+/// The right to fill a reserved entry; see [`BodyCache::reserve`].
+#[derive(Clone, Copy)]
+pub(crate) struct Reservation {
+    key: BodyKey,
     serial: u64,
-    payload: PayloadRow,
-    /// The body's header rows, sorted by row number. Row 0 has the ingested headers, and row n has the changes made by
-    /// stage n - 1.
-    headers: Vec<(u8, Vec<Header>)>,
+}
+
+struct CacheEntry {
+    serial: u64,
+    /// `None` while the entry is reserved.
+    rows: Option<BodyRows>,
     bytes: usize,
 }
 
-impl CachedBody {
+impl BodyRows {
     fn has(&self, header_rows: u64) -> bool {
         let headers = self.headers.iter();
         let cached_rows = headers.fold(0, |cached_rows, (row, _)| cached_rows | bit(*row));
@@ -59,6 +76,13 @@ impl CachedBody {
     fn prefetch(&self) {
         let lines = self.payload.payload.iter().step_by(64);
         black_box(lines.take(PREFETCH_LINES).fold(0, |all, byte| all ^ byte));
+    }
+
+    fn bytes(&self) -> usize {
+        let headers = self.headers.iter().flat_map(|(_, headers)| headers);
+        let sizes =
+            headers.map(|header| size_of::<Header>() + header.name.len() + header.value.len());
+        self.payload.payload.len() + sizes.sum::<usize>()
     }
 }
 
@@ -90,6 +114,8 @@ impl BodyCache {
     pub(crate) fn clear(&mut self) {
         *self = Self {
             is_on: self.is_on,
+            // A reservation from before must not match a later one.
+            serial: self.serial,
             ..Self::new(self.bytes_max)
         };
     }
@@ -97,13 +123,9 @@ impl BodyCache {
     /// Prefetches the entries that `mutations` will remove into the CPU cache. With tens of thousands of entries, each
     /// access is a cache miss, and touching them in one tight loop lets the CPU overlap the misses.
     fn prefetch_deleted(&self, mutations: &[Mutation]) {
-        let gone = mutations.iter().filter_map(|mutation| match mutation {
-            Mutation::Delete(Key::Payload(id, at)) => self.bodies.get(&(*id, *at)),
-            _ => None,
-        });
-        black_box(gone.fold(0, |read, cached| {
-            read ^ cached.bytes ^ cached.payload.payload.len()
-        }));
+        let gone = mutations.iter().filter_map(removed_by);
+        let gone = gone.filter_map(|key| self.bodies.get(&key));
+        black_box(gone.fold(0, |read, entry| read ^ entry.bytes));
     }
 
     /// Updates the cache with the mutations of an apply batch, moving the headers out of the mutations. Bodies that a
@@ -133,92 +155,128 @@ impl BodyCache {
             Mutation::Put(Key::Headers(id, at, row), Row::Headers(ref mut headers)) => {
                 self.put_headers((id, at), row, std::mem::take(headers))
             }
-            Mutation::Delete(Key::Payload(id, at)) => self.remove((id, at)),
             Mutation::Delete(Key::Headers(id, at, row)) => {
                 self.put_headers((id, at), row, Vec::new())
             }
-            Mutation::Put(..)
-            | Mutation::Delete(_)
-            | Mutation::Forget { .. }
-            | Mutation::ForgetBodies { .. }
-            | Mutation::DeleteRange(..)
-            | Mutation::Drop(_) => {}
+            _ => {
+                if let Some(key) = removed_by(mutation) {
+                    self.remove(key);
+                }
+            }
         }
     }
 
     /// Returns a message's payload and merged headers, or `None` unless the body is cached with all requested header
     /// rows. Bit i of `header_rows` requests row i.
     pub(crate) fn get(&self, key: BodyKey, header_rows: u64) -> Option<(&PayloadRow, Vec<Header>)> {
-        let cached = self.bodies.get(&key)?;
-        if !cached.has(header_rows) {
-            return None;
-        }
-        let wanted = cached.headers.iter();
+        let rows = self.rows(key, header_rows)?;
+        let wanted = rows.headers.iter();
         let wanted = wanted.filter(|(row, _)| header_rows & bit(*row) != 0);
         let headers = merge_headers(key.1.edits(), wanted.cloned());
-        Some((&cached.payload, headers))
+        Some((&rows.payload, headers))
     }
 
     /// Returns true if the body is cached with all header rows in the bit set `header_rows`. Also prefetches the
     /// payload into the CPU cache, because the caller is about to send it.
     pub(crate) fn has(&self, key: BodyKey, header_rows: u64) -> bool {
-        let cached = self.bodies.get(&key).inspect(|cached| cached.prefetch());
-        cached.is_some_and(|cached| cached.has(header_rows))
+        let rows = self.rows(key, header_rows);
+        rows.inspect(|rows| rows.prefetch()).is_some()
+    }
+
+    fn rows(&self, key: BodyKey, header_rows: u64) -> Option<&BodyRows> {
+        let rows = self.bodies.get(&key)?.rows.as_ref();
+        rows.filter(|rows| rows.has(header_rows))
+    }
+
+    /// Reserves the entry of a body that the caller is about to read from the store. Readers of the same body share one
+    /// reservation.
+    pub(crate) fn reserve(&mut self, key: BodyKey) -> Reservation {
+        let serial = match self.bodies.get(&key) {
+            Some(entry) if entry.rows.is_none() => entry.serial,
+            _ if self.is_on => self.insert(key, None),
+            _ => 0,
+        };
+        Reservation { key, serial }
+    }
+
+    /// Stores the result of a read, unless the body has changed since it was reserved. `None` means that the store does
+    /// not have the body.
+    pub(crate) fn fill(
+        &mut self,
+        Reservation { key, serial }: Reservation,
+        rows: Option<BodyRows>,
+    ) {
+        let entry = self.bodies.get(&key);
+        if entry.is_some_and(|entry| entry.serial == serial && entry.rows.is_none()) {
+            self.change(key, |cached| *cached = rows);
+        }
+    }
+
+    /// Adds an entry at the back of the eviction queue, and returns its serial number.
+    fn insert(&mut self, key: BodyKey, rows: Option<BodyRows>) -> u64 {
+        self.serial += 1;
+        let serial = self.serial;
+        let bytes = ENTRY_BYTES + rows.as_ref().map_or(0, BodyRows::bytes);
+        let entry = CacheEntry {
+            serial,
+            rows,
+            bytes,
+        };
+        self.bytes += bytes;
+        self.order.push_back((key, serial));
+        if let Some(replaced) = self.bodies.insert(key, entry) {
+            self.bytes -= replaced.bytes;
+        }
+        self.shrink();
+        serial
+    }
+
+    /// Changes an entry in place, if there is one, and removes the entry if it has no rows afterwards.
+    fn change(&mut self, key: BodyKey, change: impl FnOnce(&mut Option<BodyRows>)) {
+        let Some(entry) = self.bodies.get_mut(&key) else {
+            return;
+        };
+        change(&mut entry.rows);
+        let Some(rows) = &entry.rows else {
+            return self.remove(key);
+        };
+        let before = std::mem::replace(&mut entry.bytes, ENTRY_BYTES + rows.bytes());
+        self.bytes = self.bytes - before + entry.bytes;
+        self.shrink();
     }
 
     fn put_payload(&mut self, key: BodyKey, new: &PayloadRow) {
-        let length = new.payload.len();
         // Copy the payload, because the original is a slice of the log entry and would keep the whole entry in memory.
-        let new = PayloadRow {
+        let copy = || PayloadRow {
             row: new.row,
             payload: Bytes::copy_from_slice(&new.payload),
         };
-        // When a payload is replaced, the entry keeps its headers and its position in the eviction queue.
-        if let Some(cached) = self.bodies.get_mut(&key) {
-            let bytes = cached.bytes - cached.payload.payload.len() + length;
-            self.bytes = self.bytes - cached.bytes + bytes;
-            cached.bytes = bytes;
-            cached.payload = new;
-        } else {
-            self.serial += 1;
-            let bytes = ENTRY_BYTES + length;
-            self.bytes += bytes;
-            self.order.push_back((key, self.serial));
-            self.bodies.insert(
-                key,
-                CachedBody {
-                    serial: self.serial,
-                    payload: new,
-                    headers: Vec::new(),
-                    bytes,
-                },
-            );
+        if self.bodies.contains_key(&key) {
+            self.change(key, |rows| {
+                if let Some(rows) = rows {
+                    rows.payload = copy();
+                }
+            });
+        } else if self.bytes + ENTRY_BYTES + new.payload.len() <= self.bytes_max {
+            let rows = BodyRows {
+                payload: copy(),
+                headers: Vec::new(),
+            };
+            self.insert(key, Some(rows));
         }
-        self.shrink();
     }
 
     /// Sets one header row of a cached body, or removes the row if `headers` is empty. Does nothing if the body is not
     /// cached.
     fn put_headers(&mut self, key: BodyKey, row: u8, headers: Vec<Header>) {
-        let Some(cached) = self.bodies.get_mut(&key) else {
-            return;
-        };
-        let before = match cached.headers.iter().position(|(number, _)| *number == row) {
-            Some(place) => header_bytes(&cached.headers.remove(place).1),
-            None => 0,
-        };
-        let after = if headers.is_empty() {
-            0
-        } else {
-            header_bytes(&headers)
-        };
-        if !headers.is_empty() {
-            let place = cached.headers.partition_point(|(number, _)| *number < row);
-            cached.headers.insert(place, (row, headers));
-        }
-        cached.bytes = cached.bytes - before + after;
-        self.bytes = self.bytes - before + after;
-        self.shrink();
+        self.change(key, |rows| {
+            let Some(rows) = rows else { return };
+            rows.headers.retain(|(number, _)| *number != row);
+            if !headers.is_empty() {
+                let place = rows.headers.partition_point(|(number, _)| *number < row);
+                rows.headers.insert(place, (row, headers));
+            }
+        });
     }
 
     fn remove(&mut self, key: BodyKey) {
@@ -278,11 +336,15 @@ const fn bit(row: u8) -> u64 {
     if row < 64 { 1 << row } else { 0 }
 }
 
-fn header_bytes(headers: &[Header]) -> usize {
-    headers
-        .iter()
-        .map(|header| size_of::<Header>() + header.name.len() + header.value.len())
-        .sum()
+/// Returns the body that leaves the cache with this mutation, because it is deleted or its message is finished.
+fn removed_by(mutation: &Mutation) -> Option<BodyKey> {
+    match mutation {
+        Mutation::Delete(Key::Payload(id, body)) => Some((*id, *body)),
+        Mutation::Put(Key::Record(id, sequence), Row::Record(record)) => {
+            Some((*id, record.body.unwrap_or(BodyId::of(*sequence))))
+        }
+        _ => None,
+    }
 }
 
 #[cfg(test)]
@@ -330,29 +392,60 @@ mod tests {
 
     /// The cache's size, computed afresh.
     fn counted(cache: &BodyCache) -> usize {
-        let one = |cached: &CachedBody| {
-            ENTRY_BYTES
-                + cached.payload.payload.len()
-                + cached
-                    .headers
-                    .iter()
-                    .map(|(_, h)| header_bytes(h))
-                    .sum::<usize>()
-        };
+        let one = |entry: &CacheEntry| ENTRY_BYTES + entry.rows.as_ref().map_or(0, BodyRows::bytes);
         cache.bodies.values().map(one).sum()
     }
 
+    fn rows(payload: &'static str) -> Option<BodyRows> {
+        let payload = PayloadRow {
+            row: 0,
+            payload: payload.into(),
+        };
+        let headers = Vec::new();
+        Some(BodyRows { payload, headers })
+    }
+
     #[test]
-    fn the_oldest_go_when_it_is_full() {
+    fn a_read_evicts_the_oldest_body_and_a_new_message_evicts_none() {
         let mut cache = BodyCache::new(3 * (ENTRY_BYTES + 10));
+        let cached = |cache: &BodyCache| -> Vec<u64> {
+            assert_eq!(cache.bytes(), counted(cache));
+            (1..=5).filter(|at| payload(cache, *at).is_some()).collect()
+        };
         for at in 1..=5 {
             put(&mut cache, at, b"0123456789");
         }
-        let there: Vec<u64> = (1..=5)
-            .filter(|at| payload(&cache, *at).is_some())
-            .collect();
-        assert_eq!(there, [3, 4, 5]);
-        assert_eq!(cache.bytes(), counted(&cache));
+        assert_eq!(cached(&cache), [1, 2, 3]);
+        let reservation = cache.reserve((INTERFACE, body(5)));
+        cache.fill(reservation, rows("0123456789"));
+        assert_eq!(cached(&cache), [2, 3, 5]);
+    }
+
+    #[test]
+    fn a_read_is_dropped_if_the_body_has_changed_meanwhile() {
+        let changes: [fn(&mut BodyCache); 4] = [
+            |cache| put(cache, 1, b"replaced"),
+            |cache| put_headers(cache, 1, 1, "added"),
+            |cache| {
+                cache.apply_mutations(&mut [Mutation::Delete(Key::Payload(INTERFACE, body(1)))])
+            },
+            BodyCache::clear,
+        ];
+        let key = (INTERFACE, body(1));
+        for change in changes {
+            let mut cache = BodyCache::new(1 << 20);
+            let early = cache.reserve(key);
+            change(&mut cache);
+            let late = [cache.reserve(key), cache.reserve(key)];
+            cache.fill(early, rows("stale"));
+            assert_eq!(payload(&cache, 1), None);
+            cache.fill(late[0], rows("current"));
+            assert_eq!(payload(&cache, 1).unwrap(), "current");
+            put(&mut cache, 1, b"newest");
+            cache.fill(late[1], rows("current"));
+            assert_eq!(payload(&cache, 1).unwrap(), "newest");
+            assert_eq!(cache.bytes(), counted(&cache));
+        }
     }
 
     #[test]
@@ -452,6 +545,8 @@ mod tests {
         put(&mut cache, 2, b"meanwhile");
         cache.clear();
         put(&mut cache, 3, b"later");
+        let reservation = cache.reserve((INTERFACE, body(5)));
+        cache.fill(reservation, rows("read"));
         assert_eq!(cache.bytes(), 0);
         cache.set_enabled(true);
         put_headers(&mut cache, 2, 0, "of a body that it does not have");

@@ -12,30 +12,14 @@ impl StateStore {
     /// # Errors
     /// If the stored data is corrupt or an I/O operation fails.
     pub fn id_uses(&self, wanted: &[(InterfaceId, StoredId)]) -> Result<Vec<IdUses>, StoreError> {
-        let encode = |interface: InterfaceId, id: StoredId| {
-            let mut key = Vec::with_capacity(48);
-            keys::encode(&Key::StoredId(interface, id), &mut key);
-            key
-        };
-        let keys: Vec<_> = wanted
-            .iter()
-            .flat_map(|&(interface, id)| {
-                [StoredId::first_of(id.message_id), id].map(|id| encode(interface, id))
-            })
-            .collect();
-        self.read(|engine| {
-            let values = engine.get_many(&keys)?;
-            let row = |at: usize| {
-                let value = values[at].as_ref();
-                let decoded = value.map(|value| self.decode(&keys[at], value).map(|(_, row)| row));
-                decoded.transpose()
-            };
-            let uses = wanted.iter().enumerate().map(|(at, (_, id))| {
-                let first = row(2 * at)?;
-                Ok(IdUses::of(*id, first.as_ref(), row(2 * at + 1)?.as_ref()))
-            });
-            uses.collect()
-        })
+        let keys = wanted.iter().flat_map(|&(interface, id)| {
+            [StoredId::first_of(id.message_id), id].map(|id| Key::StoredId(interface, id))
+        });
+        let rows = self.get_many(keys)?;
+        let uses = wanted.iter().zip(rows.as_chunks().0);
+        let uses =
+            uses.map(|((_, id), [first, exact])| IdUses::of(*id, first.as_ref(), exact.as_ref()));
+        Ok(uses.collect())
     }
 
     /// Returns the sequences of all messages that were ingested under `message_id`, whatever their contents. There are

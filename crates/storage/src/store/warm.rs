@@ -6,7 +6,7 @@
 use super::StateStore;
 use super::cache::BodyCache;
 use crate::driver::WorkDriver;
-use ordo_core::{BodyId, InterfaceId, Key};
+use ordo_core::{BodyId, InterfaceId};
 use std::time::{Duration, Instant};
 
 /// The values that identify a message's stored payload and headers; see [`StateStore::body`].
@@ -22,16 +22,11 @@ pub struct BodyLocation {
 }
 
 impl StateStore {
-    /// Prefetches the uncached bodies in `wanted`, up to about `bytes_max`, on a blocking thread, so that a following
-    /// [`StateStore::body`] on an async thread does not wait for the disk. The data goes only into the caches of
-    /// RocksDB and the operating system. Adding it to the body cache could make a stale body visible.
+    /// Reads the uncached bodies in `wanted` into the cache, on a blocking thread, so that a following
+    /// [`StateStore::body`] on an async thread does not wait for the disk. The caller must bound their total size.
     ///
     /// Returns the elapsed time, or `None` if there was nothing to read. Errors are left to the read that follows.
-    pub async fn prefetch_bodies(
-        &self,
-        wanted: &[BodyLocation],
-        bytes_max: usize,
-    ) -> Option<Duration> {
+    pub async fn prefetch_bodies(&self, wanted: &[BodyLocation]) -> Option<Duration> {
         if self.driver() == WorkDriver::Tasks {
             return None;
         }
@@ -42,32 +37,23 @@ impl StateStore {
         let began = Instant::now();
         let permit = self.readers().acquire().await;
         let store = self.clone();
-        let read = move || {
-            let mut bytes = 0;
-            for place in wanted {
-                let BodyLocation {
-                    interface,
-                    body,
-                    header_rows,
-                } = place;
-                let mut payloads = body.payload_ids().into_iter();
-                let payload =
-                    payloads.find_map(|id| store.stored_bytes(&Key::Payload(interface, id)));
-                bytes += payload.unwrap_or(0);
-                for row in (0..64u8).filter(|row| header_rows & (1 << row) != 0) {
-                    bytes += store
-                        .stored_bytes(&Key::Headers(interface, body, row))
-                        .unwrap_or(0);
-                }
-                if bytes >= bytes_max {
-                    return;
-                }
-            }
-        };
+        let read = move || store.load_into_cache(&wanted);
         // A panic can be ignored here, because the actual read that follows will panic too.
         let _ = tokio::task::spawn_blocking(read).await;
         drop(permit);
         Some(began.elapsed())
+    }
+
+    fn load_into_cache(&self, places: &[BodyLocation]) {
+        let mut cache = self.cache().lock();
+        let reserve = |place: &BodyLocation| cache.reserve((place.interface, place.body));
+        let reservations: Vec<_> = places.iter().map(reserve).collect();
+        drop(cache);
+        let bodies = self.read_bodies(places).unwrap_or_default();
+        let mut cache = self.cache().lock();
+        for (reservation, rows) in reservations.into_iter().zip(bodies) {
+            cache.fill(reservation, rows);
+        }
     }
 }
 

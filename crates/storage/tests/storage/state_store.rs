@@ -625,18 +625,13 @@ async fn only_what_is_not_in_memory_any_more_is_read_ahead() {
     };
     let places: Vec<_> = interface.slots().map(place).collect();
     assert!(places.len() > 1);
-    assert_eq!(running.store.prefetch_bodies(&places, 1 << 20).await, None);
+    assert_eq!(running.store.prefetch_bodies(&places).await, None);
     running.stop().await;
     // The cache is empty after a start.
     let running = Running::open(directory.path()).unwrap();
-    assert!(
-        running
-            .store
-            .prefetch_bodies(&places, 1 << 20)
-            .await
-            .is_some()
-    );
-    assert!(running.store.prefetch_bodies(&[], 1 << 20).await.is_none());
+    assert!(running.store.prefetch_bodies(&places).await.is_some());
+    let again = running.store.prefetch_bodies(&places).await;
+    assert_eq!(again, None, "a body is read once");
     assert_eq!(running.store.backpressure_reason(), None);
     running.stop().await;
 }
