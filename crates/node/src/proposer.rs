@@ -1,8 +1,9 @@
 //! The proposer batches commands into numbered Raft log entries. Every change of the state goes through it.
 //!
 //! Two queues feed one task. Urgent commands (reports, answers, grants, losses, administration) go before ingest,
-//! because they finish work while ingest adds more. Commands accumulate while earlier entries are in flight, that is,
-//! submitted to consensus but not yet applied. An idle proposer submits a proposal at once.
+//! because they finish work while ingest adds more; `ingest_gate.rs` extends that rule to entries in flight. Commands
+//! accumulate while earlier entries are in flight, that is, submitted to consensus but not yet applied. An idle proposer
+//! submits a proposal at once.
 //!
 //! A *run* is a series of entries that one leader numbers consecutively, as (term, run, n). When an entry fails or its
 //! outcome is unknown, the proposer begins a new run, and every ingest stream of the old run ends. This keeps a
@@ -14,6 +15,7 @@
 
 mod alarm;
 mod clock;
+mod ingest_gate;
 mod leadership;
 mod pace;
 mod tag;

@@ -1,6 +1,7 @@
 //! The task that turns proposals into numbered entries.
 
 use super::alarm::Alarm;
+use super::ingest_gate::IngestGate;
 use super::leadership::{LeaderTenure, Leadership, LeadershipStatus, QuorumAge, RunId};
 use super::pace::EntryPacer;
 use super::{
@@ -147,6 +148,7 @@ impl ProposerTask {
             ingest: ProposalQueue::default(),
             in_flight: FuturesUnordered::new(),
             in_flight_bytes: 0,
+            ingest_gate: IngestGate::default(),
             last_entry: Instant::now(),
             pace: EntryPacer::new(),
             alarm: Alarm::new(driver),
@@ -167,6 +169,8 @@ struct ProposalQueue {
 struct InFlightEntry {
     run: RunId,
     bytes: usize,
+    /// The number of the entry's commands that are not ingest.
+    urgent: usize,
     /// The recipients of the entry's replies, in command order, each with the number of replies that it gets.
     listeners: Vec<(usize, Listener)>,
     at: Instant,
@@ -183,6 +187,7 @@ struct ProposerCore<R, L> {
     ingest: ProposalQueue,
     in_flight: FuturesUnordered<BoxFuture<'static, CompletedEntry>>,
     in_flight_bytes: usize,
+    ingest_gate: IngestGate,
     last_entry: Instant,
     pace: EntryPacer,
     alarm: Alarm,
@@ -217,14 +222,14 @@ impl<R: Replicate, L: LoopsLink> ProposerCore<R, L> {
             }
             let paced = self.pace.wait(now);
             let waits = !paced.is_zero()
-                && self.queued_bytes() > 0
+                && self.queued_bytes(now) > 0
                 && self.in_flight.len() < IN_FLIGHT_EAGER;
             let held_until = self.hold_until;
             let has_quorum = self.shared.quorum.is_valid();
             // The term's first entry, and proposals queued without a valid lease, wait for a quorum's acknowledgement.
             // Only in those cases does an acknowledgement need to wake the task.
             let opens = matches!(self.leadership, Leadership::Elected { .. })
-                || !has_quorum && self.queued_bytes() > 0;
+                || !has_quorum && self.queued_bytes(now) > 0;
             // `biased` polls the branches in order instead of randomly, so the choice among ready branches is
             // deterministic.
             tokio::select! {
@@ -384,7 +389,7 @@ impl<R: Replicate, L: LoopsLink> ProposerCore<R, L> {
                     );
                 }
                 let raise = level.map(|level| Command::RaiseLevel(RaiseLevel { level }));
-                self.submit(raise.into_iter().collect::<Vec<_>>(), Vec::new(), 0)
+                self.submit(raise.into_iter().collect::<Vec<_>>(), Vec::new(), 0, 0)
                     .await;
             }
             Leadership::Elected { .. } | Leadership::Opening { .. } | Leadership::Leading(_) => {}
@@ -392,20 +397,24 @@ impl<R: Replicate, L: LoopsLink> ProposerCore<R, L> {
         // Proposals stay queued while the quorum lease is invalid. Consensus would refuse them, which would end the
         // leader's run of consecutively numbered entries, and with it every ingest stream.
         while self.may_submit(now) && self.shared.quorum.is_valid() {
-            self.submit_next().await;
+            self.submit_next(now).await;
         }
     }
 
-    /// Returns the total size of the queued proposals, in bytes.
-    const fn queued_bytes(&self) -> usize {
-        self.urgent.bytes + self.ingest.bytes
+    /// Returns the total size of the queued proposals that may go into the next entry, in bytes.
+    fn queued_bytes(&self, now: Instant) -> usize {
+        if self.ingest_gate.is_open(now) {
+            self.urgent.bytes + self.ingest.bytes
+        } else {
+            self.urgent.bytes
+        }
     }
 
     /// Returns true if another entry may be submitted now. An entry has a fixed cost, so a busy leader waits until it
     /// can fill one. For example, with 2 small entries in flight, 10 KiB of queued commands wait, but 32 KiB are
     /// submitted at once. With 48 entries in flight, everything waits.
     fn may_submit(&self, now: Instant) -> bool {
-        let gathered = self.queued_bytes();
+        let gathered = self.queued_bytes(now);
         let entries = self.in_flight.len();
         let may_be_small = entries < IN_FLIGHT_EAGER && self.pace.wait(now).is_zero();
         let worth_it = may_be_small || gathered >= ENTRY_BYTES;
@@ -415,13 +424,14 @@ impl<R: Replicate, L: LoopsLink> ProposerCore<R, L> {
 
     /// Builds one entry from queued proposals, urgent ones first, and submits it. A proposal is never split. For
     /// example, queued proposals of 20, 10 and 40 KiB become an entry of 30 KiB and, in the next call, one of 40 KiB.
-    async fn submit_next(&mut self) {
+    async fn submit_next(&mut self, now: Instant) {
         let run = self.leadership.lead().map(|lead| lead.run);
         let mut commands = Vec::new();
         let mut listeners = Vec::new();
         let mut bytes = 0;
+        let mut ingest = 0;
         loop {
-            let queue = if self.urgent.proposals.is_empty() {
+            let queue = if self.urgent.proposals.is_empty() && self.ingest_gate.is_open(now) {
                 &mut self.ingest
             } else {
                 &mut self.urgent
@@ -443,6 +453,9 @@ impl<R: Replicate, L: LoopsLink> ProposerCore<R, L> {
                 continue;
             }
             bytes += proposal.bytes;
+            if proposal.class != ProposalClass::Urgent {
+                ingest += proposal.commands.len();
+            }
             listeners.push((proposal.commands.len(), proposal.listener));
             if commands.is_empty() {
                 // The entry takes over the first proposal's vector, so that a large proposal is not copied.
@@ -452,15 +465,17 @@ impl<R: Replicate, L: LoopsLink> ProposerCore<R, L> {
             }
         }
         if !listeners.is_empty() {
-            self.submit(commands, listeners, bytes).await;
+            self.submit(commands, listeners, bytes, ingest).await;
         }
     }
 
+    /// Submits an entry with `commands`, of which `ingest` are from the ingest queue.
     async fn submit(
         &mut self,
         commands: Vec<Command>,
         listeners: Vec<(usize, Listener)>,
         bytes: usize,
+        ingest: usize,
     ) {
         let Some(lead) = self.leadership.lead_mut() else {
             return;
@@ -478,9 +493,11 @@ impl<R: Replicate, L: LoopsLink> ProposerCore<R, L> {
             level: level_of(&commands, self.shared.level.get()),
             commands,
         };
+        let urgent = entry.commands.len() - ingest;
         let sent = InFlightEntry {
             run,
             bytes,
+            urgent,
             listeners,
             at: Instant::now(),
         };
@@ -497,6 +514,7 @@ impl<R: Replicate, L: LoopsLink> ProposerCore<R, L> {
         self.in_flight_bytes += bytes;
         self.last_entry = Instant::now();
         self.pace.sent(self.last_entry, commands);
+        self.ingest_gate.submitted(self.last_entry, urgent, ingest);
         let completed = async move {
             let result = submitted.await;
             match &result {
@@ -567,6 +585,7 @@ impl<R: Replicate, L: LoopsLink> ProposerCore<R, L> {
 
     fn answer(&mut self, sent: InFlightEntry, result: Result<Vec<Reply>, SubmitError>) {
         self.in_flight_bytes -= sent.bytes;
+        self.ingest_gate.ended(Instant::now(), sent.urgent);
         let took = sent.at.elapsed();
         self.pace.applied(took);
         self.shared
@@ -655,7 +674,7 @@ impl<R: Replicate, L: LoopsLink> ProposerCore<R, L> {
             && (is_retention_due || self.shared.needs_cluster_time.load(Ordering::Relaxed));
         let may = self.in_flight.is_empty() && self.shared.quorum.is_valid();
         if open && due && may && Instant::now() >= self.hold_until {
-            self.submit(Vec::new(), Vec::new(), 0).await;
+            self.submit(Vec::new(), Vec::new(), 0, 0).await;
         }
     }
 }

@@ -233,6 +233,30 @@ async fn what_gathers_goes_out_together_reports_before_ingest() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn ingest_waits_for_a_flood_of_reports_but_neither_for_a_trickle_nor_forever() {
+    // The reports in flight, those that follow, and whether ingest is submitted before any of them is applied.
+    for (reports, more, is_admitted) in [(1_000, 1, true), (1_100, 1, false), (1_100, 600, true)] {
+        let (node, run) = leading().await;
+        let commands = |count| (0..count).map(command).collect();
+        let ingest = || node.proposer.propose_ingest(commands(100), Vec::new(), run);
+        let first = ingest().unwrap();
+        node.raft.apply().await;
+        first.await.unwrap();
+        drop(node.proposer.propose(commands(reports)));
+        let (_, flood) = node.raft.next().await;
+        drop(node.proposer.propose(commands(more)));
+        let (_, rest) = node.raft.next().await;
+        rest.send(Ok(vec![Reply::Done; more as usize])).unwrap();
+        let second = ingest().unwrap();
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        assert_eq!(node.raft.submitted() == 1, is_admitted, "{reports}, {more}");
+        flood.send(Ok(vec![Reply::Done; reports as usize])).unwrap();
+        node.raft.apply().await;
+        second.await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn what_is_on_its_way_takes_capacity_whether_or_not_anybody_waits_for_it() {
     let (node, run) = leading().await;
     let admission = Admission::new(1_000);
