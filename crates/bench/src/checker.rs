@@ -68,7 +68,7 @@ impl DeliveryChecker {
                 Err(format!("{name}: {sequence} has the wrong payload"))
             }
             (DeliveredItem::Message(_), true) => Err(format!(
-                "{name}: {sequence} was delivered although it should fail every attempt"
+                "{name}: {sequence} was delivered although it should fail"
             )),
             (DeliveredItem::Skip(reason), _) => Err(format!(
                 "{name}: {sequence} was skipped as {}",
@@ -114,7 +114,7 @@ mod tests {
     fn right(workload: &BenchWorkload, sequence: u64) -> DeliveredItem {
         let number = workload.number(INTERFACE, sequence);
         if workload.fails(number) {
-            DeliveredItem::Skip(SkipReason::Attempts)
+            DeliveredItem::Skip(SkipReason::Rejected)
         } else {
             DeliveredItem::Message(Some(number))
         }
@@ -165,13 +165,13 @@ mod tests {
     fn only_the_chosen_ones_are_skipped_and_all_of_them() {
         let (workload, passes, fails) = workload();
         let skip = DeliveredItem::Skip;
-        assert!(check(&workload, passes, skip(SkipReason::Attempts)).is_err());
+        assert!(check(&workload, passes, skip(SkipReason::Rejected)).is_err());
         assert!(check(&workload, fails, skip(SkipReason::Losses)).is_err());
         let number = workload.number(INTERFACE, fails);
         assert!(check(&workload, fails, DeliveredItem::Message(Some(number))).is_err());
-        assert!(check(&workload, fails, skip(SkipReason::Attempts)).is_ok());
-        let safe = workload.with_safe(true);
-        assert!(check(&safe, fails, skip(SkipReason::Attempts)).is_err());
-        assert!(check(&safe, fails, skip(SkipReason::Rejected)).is_ok());
+        assert!(check(&workload, fails, skip(SkipReason::Rejected)).is_ok());
+        let retried = workload.with_retries(true);
+        assert!(check(&retried, fails, skip(SkipReason::Rejected)).is_err());
+        assert!(check(&retried, fails, skip(SkipReason::Attempts)).is_ok());
     }
 }

@@ -129,7 +129,8 @@ impl LoadContext {
         while next < schedule.end() && !stop.is_cancelled() {
             let now = schedule.elapsed();
             let due = schedule.due_by(now);
-            let allowed = BenchProgress::read(&self.progress.done) + self.in_flight_max;
+            let allowed =
+                BenchProgress::read(&self.progress.done).saturating_add(self.in_flight_max);
             let mut together = Vec::new();
             while next < due.min(allowed) && together.len() < BATCH_MAX {
                 schedule.record_send(next, schedule.elapsed());
@@ -184,6 +185,7 @@ impl LoadContext {
                 answers.latencies.record(latency);
                 answers.accepted += 1;
                 answers.elapsed = now;
+                BenchProgress::count(&self.progress.accepted, 1);
                 if self.done_when_accepted {
                     BenchProgress::count(&self.progress.done, 1);
                 }

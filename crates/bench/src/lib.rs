@@ -101,7 +101,7 @@ async fn measure_and_report(global: &Global, args: Args) -> Result<ExitCode> {
         scenario.payload,
         scenario.fail_permille.into(),
     );
-    let workload = Arc::new(workload.with_safe(scenario.safe));
+    let workload = Arc::new(workload.with_retries(scenario.tries.is_some()));
     let bar = bar();
     let mut on_a_cluster = async |secure| {
         let mut target = BenchCluster::new(global, &scenario, secure)?;

@@ -12,6 +12,8 @@ const NAMED_MAX: usize = 10;
 pub struct BenchProgress {
     /// Number of interfaces for which the benchmark's consumer has received a grant.
     pub granted: AtomicU64,
+    /// Number of messages that the cluster has accepted.
+    pub accepted: AtomicU64,
     /// Number of messages delivered to the consumer.
     pub delivered: AtomicU64,
     /// Number of skip markers delivered to the consumer.

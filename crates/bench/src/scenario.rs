@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::ValueEnum;
+use clap::{ArgAction, ValueEnum};
 use ordo_cli_support::args;
 use ordo_cli_support::exit::UsageError;
 
@@ -16,15 +16,11 @@ const SUBSCRIBED_MAX: u32 = 100_000;
 const FAILING_STAGE: u32 = 2;
 /// An interface's default limit on the size of a payload.
 const PAYLOAD_BYTES_MAX: u64 = 1 << 20;
-/// Default limit on the number of messages in flight. The limit is lowered if their payloads would exceed
-/// `IN_FLIGHT_BYTES`.
-const IN_FLIGHT: u64 = 50_000;
-const IN_FLIGHT_BYTES: u64 = 256 << 20;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct BenchScenario {
     /// Number of messages.
-    #[arg(long, value_name = "COUNT", default_value_t = 250_000, value_parser = clap::value_parser!(u64).range(1..=300_000_000))]
+    #[arg(long, value_name = "COUNT", default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..=300_000_000))]
     pub messages: u64,
     /// Number of interfaces; more than 100,000 need --mode ingest. Messages are sent round-robin.
     #[arg(long, value_name = "COUNT", default_value_t = 25_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
@@ -45,26 +41,28 @@ pub struct BenchScenario {
     #[arg(long, value_name = "BYTES", default_value = "256", value_parser = payload_bytes)]
     pub payload: usize,
     /// Send as a producer that derives its ids from its data, so that the cluster stores them and looks them up.
-    #[arg(long)]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = true, action = ArgAction::Set)]
     pub own_ids: bool,
-    /// Give the interfaces the safe preset and final rejections, and each message a key and the producer's own id.
-    /// Workers reject the messages that --fail-permille selects. Without this, interfaces keep no payloads and have no
-    /// circuit breaker, so that a selected message fails after exactly --tries attempts.
+    /// Give the interfaces the safe preset and final rejections, instead of the default settings.
     #[arg(long, conflicts_with = "tries")]
     pub safe: bool,
-    /// Messages per thousand that fail every attempt of the second stage.
+    /// Messages per thousand that the second stage rejects.
     #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=1_000))]
     pub fail_permille: u32,
-    /// Attempts per stage before a message fails.
-    #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1_000))]
-    pub tries: u32,
+    /// Let those messages fail after this many attempts instead. The interfaces then have no circuit breaker, under
+    /// which such a message would wait until another one has passed.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    pub tries: Option<u32>,
     /// Messages to send per second, regardless of responses; 0 sends as fast as possible.
     #[arg(long, value_name = "COUNT", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=1_000_000))]
     pub rate: u64,
-    /// Maximum number of messages in flight; by default 50,000, or fewer if their payloads would exceed 256 MiB. Time
-    /// spent waiting for this limit counts as latency.
+    /// Maximum number of messages that are sent and not yet delivered; by default there is none. Time spent waiting for
+    /// this limit counts as latency.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
-    in_flight: Option<u64>,
+    pub in_flight: Option<u64>,
+    /// Start the workers only when all messages are accepted, as after an outage. The rate covers the whole job.
+    #[arg(long, conflicts_with_all = ["in_flight", "sweep", "kills"])]
+    pub late_workers: bool,
     /// How far messages are processed.
     #[arg(long, value_enum, default_value_t)]
     pub mode: Mode,
@@ -166,6 +164,9 @@ impl BenchScenario {
         if self.handler_time.is_some() && self.mode == Mode::Ingest {
             return Err(UsageError("--handler-time needs --mode e2e".to_owned()));
         }
+        if self.late_workers && self.mode == Mode::Ingest {
+            return Err(UsageError("--late-workers needs --mode e2e".to_owned()));
+        }
         if self.mode == Mode::E2e && self.interfaces > SUBSCRIBED_MAX {
             Err(UsageError(format!(
                 "--interfaces is {}; more than {SUBSCRIBED_MAX} need --mode ingest",
@@ -176,17 +177,12 @@ impl BenchScenario {
         }
     }
 
-    /// Returns the maximum number of messages in flight.
-    pub fn in_flight(&self) -> u64 {
-        let default = IN_FLIGHT.min(IN_FLIGHT_BYTES / self.payload as u64);
-        self.in_flight.unwrap_or(default)
-    }
-
-    /// Returns which of `--safe`, `--chained`, `--secure` and `--backup` were given. The report lists them because
-    /// they change the nodes' work.
+    /// Returns which of `--safe`, `--late-workers`, `--chained`, `--secure` and `--backup` were given. The report lists
+    /// them because they change the nodes' work.
     pub fn options(&self) -> Vec<&'static str> {
         let all = [
             ("--safe", self.safe),
+            ("--late-workers", self.late_workers),
             ("--chained", self.chained),
             ("--secure", self.secure),
             ("--backup", self.backup),
@@ -255,7 +251,9 @@ mod tests {
             ..
         } = scenario;
         assert_eq!((interfaces, payload, stages * workers), (25_000, 256, 6));
-        assert_eq!((scenario.fail_permille, scenario.tries), (10, 3));
+        assert_eq!((scenario.fail_permille, scenario.tries), (10, None));
+        assert_eq!((scenario.messages, scenario.in_flight), (1_000_000, None));
+        assert!(scenario.own_ids);
         assert_eq!(scenario.failing_stage(), 2);
     }
 
@@ -265,14 +263,6 @@ mod tests {
         assert!(is_allowed(&["--interfaces", "100000"]));
         assert!(!is_allowed(&["--interfaces", "100001"]));
         assert!(is_allowed(&["--interfaces", "1000000", "--mode", "ingest"]));
-    }
-
-    #[test]
-    fn large_payloads_limit_the_messages_in_flight_unless_a_number_is_given() {
-        let in_flight = |line: &[&str]| scenario(line).unwrap().in_flight();
-        assert_eq!(in_flight(&["--payload", "4K"]), 50_000);
-        assert_eq!(in_flight(&["--payload", "512K"]), 512);
-        assert_eq!(in_flight(&["--payload", "1M", "--in-flight", "900"]), 900);
     }
 
     #[test]
@@ -291,6 +281,7 @@ mod tests {
             &["--fail-permille", "1001"],
             &["--handler-time", "50"],
             &["--safe", "--tries", "5"],
+            &["--late-workers", "--in-flight", "5"],
             &["--pids", "1"],
             &["--plot", "x.svg"],
             &["--sweep", "--rate", "5"],

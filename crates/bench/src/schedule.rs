@@ -21,7 +21,7 @@ pub struct Schedule {
 enum SendPacing {
     /// A fixed number of messages is due per second.
     Rate(u64),
-    /// A message is due as soon as the in-flight limit lets it be sent. Holds each message's send time, in nanoseconds
+    /// A message is due as soon as it can be sent. Holds each message's send time, in nanoseconds
     /// since the start.
     AsFastAsPossible(Box<[AtomicU64]>),
 }

@@ -18,8 +18,8 @@ use super::workload::BenchWorkload;
 const CALLS_MAX: usize = 512;
 /// Initial retry backoff of a stage, in milliseconds. Kept short so that waiting adds little to the measured time.
 const BACKOFF_MS: u32 = 10;
-/// Window (limit on unreleased messages) of each interface with `--mode ingest`, where no workers run and nothing is
-/// released.
+/// Window (limit on unreleased messages) of each interface with `--mode ingest` or `--late-workers`, where no workers
+/// run during ingest, so that nothing is released.
 const WINDOW_MAX: u32 = 10_000_000;
 /// Number of finished messages that each interface remembers for deduplication. Equal to the cluster's default.
 pub const DEDUP_MESSAGES: u32 = 1_000;
@@ -50,7 +50,7 @@ pub async fn delete_interfaces(admin: &Admin, workload: &BenchWorkload) -> Resul
 fn interface_config(workload: &BenchWorkload, scenario: &BenchScenario) -> InterfaceConfig {
     let stages = (1..=scenario.stages).map(|number| StageConfig {
         name: workload.stage(number),
-        max_attempts: scenario.tries,
+        max_attempts: scenario.tries.unwrap_or_default(),
         backoff_ms: BACKOFF_MS,
         chained: (scenario.chained && number > 1).then_some(true),
         on_reject: scenario.safe.then_some(OnReject::Final.into()),
@@ -58,25 +58,18 @@ fn interface_config(workload: &BenchWorkload, scenario: &BenchScenario) -> Inter
     });
     let config = InterfaceConfig {
         stages: stages.collect(),
-        window: match scenario.mode {
-            Mode::E2e => 0,
-            Mode::Ingest => WINDOW_MAX,
+        window: if scenario.mode == Mode::Ingest || scenario.late_workers {
+            WINDOW_MAX
+        } else {
+            0
         },
+        breaker_failures: scenario.tries.and(Some(0)),
         dedup_messages: DEDUP_MESSAGES,
         // No limit, because the benchmark never resolves its dead letters.
         dead_letters_max: u32::MAX,
         ..InterfaceConfig::default()
     };
-    if scenario.safe {
-        return config.safe();
-    }
-    InterfaceConfig {
-        // With a circuit breaker, a message that is chosen to fail would wait until another one has passed.
-        breaker_failures: Some(0),
-        // Keep no payloads, so that the disk does not fill in a long run.
-        keep_original: Some(false),
-        ..config
-    }
+    if scenario.safe { config.safe() } else { config }
 }
 
 /// Starts the workers of every stage, each with its own connection. `clusters` has one client per stage. With chained

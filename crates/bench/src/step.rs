@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use indicatif::ProgressBar;
-use ordo_client::{Producer, Worker};
+use ordo_client::{Cluster, Producer, Worker};
 use tokio::time::sleep;
 
 use super::feed::{IngestMeasurements, LoadContext, LoadGenerator};
@@ -33,10 +33,12 @@ pub struct BenchClients {
     producers: Arc<[Producer]>,
     /// The consumers; `None` with `--mode ingest`.
     sink: Option<DeliverySink>,
-    _workers: Vec<Worker>,
+    /// The running workers. With `--late-workers`, there are none until a step's messages are accepted.
+    workers: Vec<Worker>,
+    /// The client of each stage's workers.
+    stage_clients: Vec<Cluster>,
     meter: Meter,
-    in_flight_max: u64,
-    options: Vec<&'static str>,
+    scenario: BenchScenario,
     /// The message number with which the next step starts.
     next: u64,
 }
@@ -76,14 +78,18 @@ impl BenchClients {
                 .producer
                 .producer()
                 .dedup_messages(DEDUP_MESSAGES)
-                .random_ids(!scenario.own_ids && !scenario.safe)
+                .random_ids(!scenario.own_ids)
                 .start()
         };
         let producers = (0..scenario.clients).map(producer);
         let producers = producers.collect::<Result<_, _>>()?;
         let (workers, sink) = match scenario.mode {
             Mode::E2e => {
-                let workers = start_workers(&identities.workers, workload, scenario)?;
+                let workers = if scenario.late_workers {
+                    Vec::new()
+                } else {
+                    start_workers(&identities.workers, workload, scenario)?
+                };
                 let sink = DeliverySink::start(
                     &identities.consumer,
                     workload,
@@ -99,10 +105,10 @@ impl BenchClients {
             progress,
             producers,
             sink,
-            _workers: workers,
+            workers,
+            stage_clients: identities.workers,
             meter: target.meter(scenario)?,
-            in_flight_max: scenario.in_flight(),
-            options: scenario.options(),
+            scenario: scenario.clone(),
             next: 0,
         };
         bar.set_message("subscribing to them");
@@ -170,7 +176,7 @@ impl BenchClients {
             workload: Arc::clone(&self.workload),
             schedule: Arc::clone(&schedule),
             progress: Arc::clone(&self.progress),
-            in_flight_max: self.in_flight_max,
+            in_flight_max: self.scenario.in_flight.unwrap_or(u64::MAX),
             done_when_accepted: self.sink.is_none(),
         };
         let feed = LoadGenerator::start(source, payloads)?;
@@ -179,9 +185,12 @@ impl BenchClients {
         let used = self.meter.end(&begin).await;
         let used = used.context("reading the cluster's resource usage")?;
         let answers = feed.end(!complete).await?;
+        if self.scenario.late_workers {
+            self.workers.clear();
+        }
         let now = counted(&self.progress);
         Ok(StepMeasurements {
-            options: self.options.clone(),
+            options: self.scenario.options(),
             messages,
             quarters: quarters.rates(),
             ingest: answers,
@@ -214,12 +223,16 @@ impl BenchClients {
             {
                 return Err(failure.context("receiving"));
             }
+            let accepted = BenchProgress::read(&self.progress.accepted);
+            if self.scenario.late_workers && self.workers.is_empty() && accepted == schedule.end() {
+                self.workers = start_workers(&self.stage_clients, &self.workload, &self.scenario)?;
+            }
             let limit = if self.progress.has_problems() {
                 STALL_TIMEOUT_AFTER_PROBLEM
             } else {
                 STALL_TIMEOUT
             };
-            if patience.is_stalled(done, limit) {
+            if patience.is_stalled(accepted + done, limit) {
                 let missing = schedule.end() - done;
                 self.progress
                     .record_problem(format!("the run stalled with {missing} messages missing"));

@@ -16,7 +16,7 @@ const SLAB_BYTES: usize = 1 << 20;
 /// Number of offsets in the random filler at which a payload's bytes may start. There are enough that payloads cannot
 /// be compressed against each other.
 const FILLER_OFFSETS: usize = 1 << 20;
-/// Number of different keys with `--safe`. A key stands for a patient.
+/// Number of different keys. A key stands for a patient.
 const KEYS: u64 = 1_000_000;
 
 /// The parameters of a benchmark run from which all of its messages are derived.
@@ -28,8 +28,8 @@ pub struct BenchWorkload {
     names: Vec<String>,
     payload_bytes: usize,
     fail_permille: u64,
-    /// True with `--safe`: messages have keys, and a failing message is rejected instead of retried.
-    is_safe: bool,
+    /// True with `--tries`: a failing message is retried instead of rejected.
+    retries: bool,
 }
 
 impl BenchWorkload {
@@ -42,13 +42,13 @@ impl BenchWorkload {
             names: names.collect(),
             payload_bytes,
             fail_permille,
-            is_safe: false,
+            retries: false,
         }
     }
 
-    /// Selects the workload of `--safe` if `is_safe` is true.
-    pub fn with_safe(self, is_safe: bool) -> Self {
-        Self { is_safe, ..self }
+    /// Makes workers ask for a retry of a failing message, instead of rejecting it, if `retries` is true.
+    pub fn with_retries(self, retries: bool) -> Self {
+        Self { retries, ..self }
     }
 
     /// Returns the prefix of this run's interface and stage names.
@@ -88,7 +88,7 @@ impl BenchWorkload {
         (sequence - 1) * self.names.len() as u64 + interface as u64
     }
 
-    /// Returns true if message `number` is selected to fail every attempt of the failing stage. The selection uses a
+    /// Returns true if message `number` is selected to fail in the failing stage. The selection uses a
     /// hash, so that failures are spread over all interfaces.
     pub fn fails(&self, number: u64) -> bool {
         xxh3_64(&number.to_le_bytes()) % 1_000 < self.fail_permille
@@ -97,30 +97,27 @@ impl BenchWorkload {
     /// Returns a worker's outcome for a message that [fails](Self::fails).
     pub fn failure(&self) -> Outcome {
         let reason = "chosen to fail";
-        if self.is_safe {
-            Outcome::reject(reason)
-        } else {
+        if self.retries {
             Outcome::retry(reason)
+        } else {
+            Outcome::reject(reason)
         }
     }
 
     /// Returns the reason in the skip marker of a message that [fails](Self::fails).
     pub fn skip_reason(&self) -> SkipReason {
-        if self.is_safe {
-            SkipReason::Rejected
-        } else {
+        if self.retries {
             SkipReason::Attempts
+        } else {
+            SkipReason::Rejected
         }
     }
 
     /// Builds message `number` around its payload.
     pub fn message(&self, number: u64, payload: Bytes) -> Message {
-        let message = Message::new(payload).with_id(self.message_id(number));
-        if self.is_safe {
-            message.with_key(format!("P{}", xxh3_64(&number.to_be_bytes()) % KEYS))
-        } else {
-            message
-        }
+        Message::new(payload)
+            .with_id(self.message_id(number))
+            .with_key(format!("P{}", xxh3_64(&number.to_be_bytes()) % KEYS))
     }
 
     /// Returns the id of message `number`.

@@ -20,7 +20,13 @@ async fn every_delivery_is_checked_and_everything_is_measured() {
         "1",
         "--handler-time=20ms",
     ];
-    let options = ["--safe", "--chained", "--secure", "--backup"];
+    let options = [
+        "--safe",
+        "--late-workers",
+        "--chained",
+        "--secure",
+        "--backup",
+    ];
     let report = bench(directory.path(), &[&args[..], &options].concat()).await;
     assert_eq!(report["options"], serde_json::json!(options), "{report}");
     assert_eq!(report["preload"]["messages"], 500, "{report}");
