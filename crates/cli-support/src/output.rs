@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal, Write};
 
 use anyhow::Result;
-use ordo_format::{Card, Row, escape, properties, table};
+use ordo_format::{Card, Row, TableInParts, escape, properties};
 use serde::Serialize;
 
 use crate::args::OutputFormat;
@@ -27,13 +27,16 @@ impl Output {
 
     /// Prints `rows` as a table or a JSON array. In place of an empty table, prints the sentence `nothing`.
     pub fn rows<T: Row + Serialize>(self, rows: &[T], nothing: &str) -> Result<()> {
-        if self.is_json() {
-            return json(&rows, true);
-        }
-        if rows.is_empty() {
-            line(nothing)
-        } else {
-            line(&table(rows))
+        let mut list = self.list();
+        list.add(rows)?;
+        list.end(nothing)
+    }
+
+    /// Begins a table or a JSON array whose rows are printed as they arrive.
+    pub fn list(self) -> ListOutput {
+        ListOutput {
+            table: (!self.is_json()).then(TableInParts::default),
+            rows: 0,
         }
     }
 
@@ -69,6 +72,47 @@ impl Output {
     /// Prints one object of a stream as a single line of JSON.
     pub fn json_line<T: Serialize>(self, object: &T) -> Result<()> {
         json(object, false)
+    }
+}
+
+/// A table or a JSON array that is being printed.
+#[derive(Debug)]
+pub struct ListOutput {
+    /// `None` if the format is JSON.
+    table: Option<TableInParts>,
+    rows: usize,
+}
+
+impl ListOutput {
+    /// Returns the number of rows printed so far.
+    pub fn rows(&self) -> usize {
+        self.rows
+    }
+
+    /// Prints the next rows.
+    pub fn add<T: Row + Serialize>(&mut self, rows: &[T]) -> Result<()> {
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let opening = if self.rows == 0 { '[' } else { ',' };
+        self.rows += rows.len();
+        if let Some(table) = &mut self.table {
+            return line(&table.next_part(rows));
+        }
+        let array = serde_json::to_string_pretty(rows)?;
+        let elements = &array["[".len()..array.len() - "\n]".len()];
+        write!(io::stdout().lock(), "{opening}{}", escape::json(elements))?;
+        Ok(())
+    }
+
+    /// Ends the list. In place of an empty table, prints the sentence `nothing`.
+    pub fn end(self, nothing: &str) -> Result<()> {
+        match (self.table, self.rows) {
+            (Some(_), 0) => line(nothing),
+            (Some(_), _) => Ok(()),
+            (None, 0) => line("[]"),
+            (None, _) => line("\n]"),
+        }
     }
 }
 

@@ -7,4 +7,4 @@ pub mod escape;
 mod layout;
 pub mod values;
 
-pub use layout::{Card, Row, grid, properties, table};
+pub use layout::{Card, Row, TableInParts, grid, properties, table};

@@ -160,32 +160,45 @@ impl Row for InterfaceStatus {
 /// Returns the first `limit` matching interfaces, fetching as many pages as needed, and the total number of matches.
 pub async fn all(
     admin: &Admin,
-    mut request: QueryInterfacesRequest,
+    request: QueryInterfacesRequest,
     limit: usize,
 ) -> Result<(Vec<proto::InterfaceStatus>, u64), CallError> {
+    let mut found = Vec::new();
+    let keep = |page| {
+        found.extend(page);
+        Ok::<_, CallError>(())
+    };
+    let total = each_page(admin, request, limit, keep).await?;
+    Ok((found, total))
+}
+
+/// Like [`all`], but passes the interfaces to `take` one page at a time.
+pub async fn each_page<E: From<CallError>>(
+    admin: &Admin,
+    mut request: QueryInterfacesRequest,
+    limit: usize,
+    mut take: impl FnMut(Vec<proto::InterfaceStatus>) -> Result<(), E>,
+) -> Result<u64, E> {
     let is_by_name = matches!(
         request.sort(),
         InterfaceSort::Unspecified | InterfaceSort::Name
     );
-    let mut found = Vec::new();
     let mut names = HashSet::new();
     let mut total = None;
     loop {
-        request.limit = (limit - found.len()).min(PAGE_MAX as usize) as u32;
-        let page = admin.query_interfaces(request.clone()).await?;
+        request.limit = (limit - names.len()).min(PAGE_MAX as usize) as u32;
+        let mut page = admin.query_interfaces(request.clone()).await?;
         let all = *total.get_or_insert(page.total);
         let last = page
             .interfaces
             .last()
             .map(|status| name_of(status).to_owned());
         // Drop duplicates: unless sorted by name, an interface can move to a later page between two calls.
-        for status in page.interfaces {
-            if names.insert(name_of(&status).to_owned()) {
-                found.push(status);
-            }
-        }
-        if !page.more || found.len() >= limit || page.next_offset <= request.offset {
-            return Ok((found, all));
+        page.interfaces
+            .retain(|status| names.insert(name_of(status).to_owned()));
+        take(page.interfaces)?;
+        if !page.more || names.len() >= limit || page.next_offset <= request.offset {
+            return Ok(all);
         }
         match last {
             Some(last) if is_by_name && !request.descending => {

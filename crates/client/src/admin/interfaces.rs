@@ -3,6 +3,7 @@
 use super::Admin;
 use super::call::{AdminCallKind, present};
 use crate::error::{CallError, Refusal};
+use futures_util::{Stream, TryStreamExt, stream};
 use ordo_wire::v1::interface_change::Change;
 use ordo_wire::v1::{
     ChangeInterfacesRequest, CreateInterfaceRequest, DeleteInterfaceRequest,
@@ -207,26 +208,25 @@ impl Admin {
     /// # Errors
     /// See [`CallError`].
     pub async fn all_interfaces(&self, prefix: &str) -> Result<Vec<Interface>, CallError> {
-        let mut all: Vec<Interface> = Vec::new();
-        loop {
-            let after = all
-                .last()
-                .map(|interface| interface.name.clone())
-                .unwrap_or_default();
+        self.interface_pages(prefix).try_concat().await
+    }
+
+    /// Like [`Self::all_interfaces`], but yields one page at a time, so that they need not be in memory together.
+    pub fn interface_pages(
+        &self,
+        prefix: &str,
+    ) -> impl Stream<Item = Result<Vec<Interface>, CallError>> {
+        stream::try_unfold(Some(String::new()), move |after| async move {
+            let Some(after) = after else { return Ok(None) };
             let request = ListInterfacesRequest {
                 prefix: prefix.to_owned(),
                 after,
-                limit: 0,
-                stale_ok: false,
                 ..Default::default()
             };
             let page = self.list_interfaces(request).await?;
-            let more = page.more && !page.interfaces.is_empty();
-            all.extend(page.interfaces);
-            if !more {
-                return Ok(all);
-            }
-        }
+            let last = page.interfaces.last().map(|last| last.name.clone());
+            Ok(Some((page.interfaces, if page.more { last } else { None })))
+        })
     }
 
     /// Explains what the head of an interface is waiting for.

@@ -160,3 +160,23 @@ async fn a_large_toml_file_is_read_in_little_memory() {
     let check = "ulimit -d 500000; ordo apply site.toml --check";
     assert_eq!(shell.ok(check).await.lines().count(), 25_001);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_of_several_pages_is_one_table_or_one_array() {
+    let shell = Shell::new().await;
+    let names: Vec<_> = (1_000..=2_000)
+        .map(|number| format!("in/{number}"))
+        .collect();
+    let tables = names
+        .iter()
+        .map(|name| format!("[[interface]]\nname = '{name}'\n"));
+    shell.write("many.toml", &tables.collect::<String>());
+    shell.ok("ordo apply many.toml").await;
+    for list in ["ordo interface list", "ordo interface list --state healthy"] {
+        let table = shell.ok(list).await;
+        let rows = table.lines().skip(1);
+        assert!(rows.map(|row| row.split(' ').next().unwrap()).eq(&names));
+        let array = shell.json(list).await;
+        assert_eq!(array.as_array().unwrap().len(), names.len());
+    }
+}

@@ -1,9 +1,12 @@
 //! `ordo interface list`: lists interfaces, optionally filtered and sorted by the leader.
 
+use std::pin::pin;
+
 use anyhow::{Result, bail};
+use futures_util::TryStreamExt;
 use ordo_client::Admin;
 use ordo_client::proto::{
-    InterfaceSort, InterfaceState, ListProblemsRequest, QueryInterfacesRequest,
+    self, Interface, InterfaceSort, InterfaceState, ListProblemsRequest, QueryInterfacesRequest,
 };
 use ordo_operations::query::{self, InterfaceStatus};
 
@@ -68,38 +71,50 @@ impl List {
             descending: self.descending,
             ..QueryInterfacesRequest::default()
         };
+        let mut list = output.list();
         if request == QueryInterfacesRequest::default() && self.limit.is_none() {
-            let interfaces = match &self.names.names_from {
-                Some(names) => names.interfaces(admin).await?.into_iter(),
-                None => admin.all_interfaces(&prefix).await?.into_iter(),
+            let mut print = |interfaces: Vec<Interface>| {
+                let rows = interfaces.into_iter().map(|wire| InterfaceRow(wire.into()));
+                list.add(&rows.collect::<Vec<_>>())
             };
-            let rows: Vec<_> = interfaces.map(|wire| InterfaceRow(wire.into())).collect();
-            return output.rows(&rows, "no interfaces");
+            if let Some(names) = &self.names.names_from {
+                print(names.interfaces(admin).await?)?;
+            } else {
+                let mut pages = pin!(admin.interface_pages(&prefix));
+                while let Some(page) = pages.try_next().await? {
+                    print(page)?;
+                }
+            }
+            return list.end("no interfaces");
         }
         request.prefix = prefix;
         let limit = self.limit.map_or(usize::MAX, |limit| limit as usize);
-        let (found, total) = match &self.names.names_from {
-            None => query::all(admin, request.clone(), limit).await?,
+        let mut print = |found: Vec<proto::InterfaceStatus>| {
+            let rows = found.into_iter().take(limit - list.rows());
+            list.add(&rows.map(InterfaceStatus::from).collect::<Vec<_>>())
+        };
+        let total = match &self.names.names_from {
+            None => query::each_page(admin, request.clone(), limit, print).await?,
             Some(names) => {
                 names.interfaces(admin).await?;
                 request.prefix = names.prefix();
-                let (mut found, _) = query::all(admin, request.clone(), usize::MAX).await?;
-                found.retain(|status| {
-                    status
-                        .interface
-                        .as_ref()
-                        .is_some_and(|interface| names.0.contains(&interface.name))
-                });
-                let total = found.len() as u64;
-                found.truncate(limit);
-                (found, total)
+                let mut total = 0;
+                let print_named = |mut found: Vec<proto::InterfaceStatus>| {
+                    found.retain(|status| {
+                        let interface = status.interface.as_ref();
+                        interface.is_some_and(|interface| names.0.contains(&interface.name))
+                    });
+                    total += found.len() as u64;
+                    print(found)
+                };
+                query::each_page(admin, request.clone(), usize::MAX, print_named).await?;
+                total
             }
         };
-        if found.is_empty() && !request.problem_id.is_empty() {
+        if list.rows() == 0 && !request.problem_id.is_empty() {
             check_problem(admin, request).await?;
         }
-        let rows: Vec<InterfaceStatus> = found.into_iter().map(Into::into).collect();
-        output.rows(&rows, "no interface matches")?;
+        list.end("no interface matches")?;
         if total > limit as u64 {
             output::note(&format!(
                 "{total} interfaces match; the list was cut off at --limit {limit}"
