@@ -3,7 +3,7 @@
 use crate::state_support::{INTERFACES, Running, Script, assert_same, interface_id, log_id};
 use bytes::Bytes;
 use openraft::storage::RaftStateMachine;
-use ordo_core::{BodyId, Command, Entry, PayloadRow, Sequence, State};
+use ordo_core::{BodyId, Command, Entry, PayloadRow, Sequence, State, Status};
 use ordo_storage::{
     ApplyBatch, BodyLocation, EntryPayload, Machine, MachineHandle, MachineOptions, MachineStep,
     Observer, StateStore, StateView, StepWatch, StoreError, StoreOptions,
@@ -104,6 +104,19 @@ fn everything(state: &State, store: &StateStore) -> Vec<String> {
     recorded
 }
 
+fn unfinished_bodies(state: &State) -> Vec<BodyLocation> {
+    let bodies = state.interfaces().flat_map(|interface| {
+        let slots = interface.slots().map(|(_, slot)| slot);
+        let needed = slots.filter(|slot| matches!(slot.status, Status::Pending | Status::Ready));
+        needed.map(|slot| BodyLocation {
+            interface: interface.id,
+            body: slot.body,
+            header_rows: slot.header_rows,
+        })
+    });
+    bodies.collect()
+}
+
 async fn read_everything(running: &Running<()>) -> Vec<String> {
     let read = |view: StateView<'_>| everything(view.state, view.store);
     running.handle.query(read).await.unwrap()
@@ -123,7 +136,12 @@ async fn bodies_records_and_events_read_the_same_from_cache_tables_and_memory() 
         let directory = tempfile::tempdir().unwrap();
         let store = StateStore::open(directory.path(), options).unwrap();
         let mut running = Running::over(store, ()).unwrap();
-        running.apply(entries.clone()).await.unwrap();
+        for entries in entries.chunks(20) {
+            running.apply(entries.to_vec()).await.unwrap();
+            // Later entries change the bodies that a stream has read into the cache.
+            let places = running.handle.query(|view| unfinished_bodies(view.state));
+            running.store.prefetch_bodies(&places.await.unwrap()).await;
+        }
         of.push(read_everything(&running).await);
         assert!(of[0].len() > 500, "{} things to tell", of[0].len());
         running.stop().await;
@@ -617,13 +635,7 @@ async fn only_what_is_not_in_memory_any_more_is_read_ahead() {
     let mut script = Script::new(9);
     let mut running = Running::open(directory.path()).unwrap();
     running.apply(script.take(200)).await.unwrap();
-    let interface = script.state.interface(interface_id(1)).unwrap();
-    let place = |(_, slot): (Sequence, &ordo_core::Slot)| BodyLocation {
-        interface: interface.id,
-        body: slot.body,
-        header_rows: slot.header_rows,
-    };
-    let places: Vec<_> = interface.slots().map(place).collect();
+    let places = unfinished_bodies(&script.state);
     assert!(places.len() > 1);
     assert_eq!(running.store.prefetch_bodies(&places).await, None);
     running.stop().await;
