@@ -277,7 +277,7 @@ impl Destination {
             ));
         }
         if self.repair_hold.is_some() {
-            text.push_str(", held by an unfinished repair");
+            text.push_str(", held by a repair");
         }
         for hold in self.operator_holds.iter().filter(|hold| !hold.is_of_repair) {
             text.push_str(&format!(", {}", hold.sentence()));

@@ -531,7 +531,7 @@ async fn members(
                     if let Some(slot) = slot {
                         (
                             ResendMessage::of_slot(sequence, &slot),
-                            slot.stage_times().len(),
+                            slot.stages_passed().into(),
                             slot.status,
                             slot.destinations,
                             slot.rejected,

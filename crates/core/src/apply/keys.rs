@@ -144,16 +144,18 @@ impl InterfaceContext<'_> {
             return Ok(());
         }
         let hold_key = interface.config.hold_key;
+        let moves_from = if hold_key {
+            FeatureLevel::KEY_ORDER_AT_RELEASE
+        } else {
+            FeatureLevel::KEY_ORDER_WITHOUT_HOLDS
+        };
         if self.rules.parks(interface.must_park(slot)) {
             self.park(sequence);
         } else if failed {
             if hold_key && let Some(key) = slot.key().cloned() {
                 self.hold_key(None, key, sequence);
             }
-        } else if (hold_key || self.level >= FeatureLevel::KEY_ORDER_WITHOUT_HOLDS)
-            && self.level >= FeatureLevel::KEY_ORDER_AT_RELEASE
-            && interface.overtakes(slot)
-        {
+        } else if self.level >= moves_from && interface.overtakes(slot) {
             let block = self.prepare_block(None, vec![sequence])?;
             self.reenter(block);
         }

@@ -272,16 +272,20 @@ impl OperatorActions {
             .read_interface(&request.interface, true, is_parked)
             .await?;
         if let Err(failure) = self.change(Command::Cancel(cancel)).await {
+            let (Reason::SkipMarker | Reason::Released | Reason::Acknowledged) = failure.reason
+            else {
+                return Err(failure);
+            };
             let events = self
                 .reader
                 .read_store(move |store| store.events(interface, sequence));
             let events = events.await.unwrap_or_default();
-            return Err(match failure.reason {
-                Reason::SkipMarker | Reason::Released | Reason::Acknowledged => {
-                    naming_copy(failure, sequence, &request.destination, &events)
-                }
-                _ => failure,
-            });
+            return Err(naming_copy(
+                failure,
+                sequence,
+                &request.destination,
+                &events,
+            ));
         }
         let may_have_been_sent = match destination {
             // A cancellation for all destinations happens before the message is released, so nothing was sent. For a
