@@ -59,9 +59,8 @@ def crates() -> Iterator[Component]:
     host = run("rustc", "--print=host-tuple").strip()
     metadata = json.loads(run("cargo", "metadata", "--locked", "--format-version=1", f"--filter-platform={host}"))
     yield Component("generic", "rust-std", run("rustc", "-V").split()[1], "ordo", "MIT OR Apache-2.0")
-    if os.environ.get("ORDO_ROCKSDB") == "portable":
-        gcc = run(os.environ["CXX"], "-dumpfullversion").strip()
-        yield Component("generic", "libstdc++", gcc, "ordo", "GPL-3.0-or-later WITH GCC-exception-3.1")
+    gcc = run(os.environ.get("CXX", "c++"), "-dumpfullversion").strip()
+    yield Component("generic", "libstdc++", gcc, "ordo", "GPL-3.0-or-later WITH GCC-exception-3.1")
     for package in metadata["packages"]:
         name, version = package["name"], package["version"]
         if package["source"] is None or (name, version) not in linked:

@@ -15,7 +15,7 @@ target=$(ordo_target)/arm64
 rustup component add rust-src
 env ROCKSDB_COMPILE=1 ROCKSDB_STATIC=1 RUSTC_BOOTSTRAP=1 \
     "CC_aarch64_unknown_linux_gnu=$tools-gcc" "CXX_aarch64_unknown_linux_gnu=$tools-g++" "AR_aarch64_unknown_linux_gnu=$tools-ar" \
-    "CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=$tools-link" "BINDGEN_EXTRA_CLANG_ARGS=--sysroot=$sysroot" \
+    "CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=$tools-gcc" "BINDGEN_EXTRA_CLANG_ARGS=--sysroot=$sysroot" \
     cargo build -Zbuild-std --locked --workspace --profile quick --target aarch64-unknown-linux-gnu --target-dir "$target" \
     --config profile.quick.package.librocksdb-sys.opt-level=0
 arm=(qemu-aarch64 -L "$sysroot" -E "LD_LIBRARY_PATH=$(dirname "$("$tools-gcc" -print-file-name=libgcc_s.so.1)")"
