@@ -44,6 +44,23 @@ def test_threads_share_a_producer_and_handlers_call_the_client(ordo_client):
         assert [text for text in texts if text[0] == thread] == [f"{thread}{number}" for number in range(5)]
 
 
+def test_enqueue_does_not_wait_for_the_event_loop_and_keeps_the_order_and_the_limit(ordo_client):
+    ordo_client.admin.create_interface("a")
+    producer = ordo_client.producer(queue_bytes_max=4096)
+    producer.send("a", "x")
+    ordo_client.admin.pause_interface("a")
+    resume = threading.Event()
+    blocked = ordo_client._loop.submit(lambda: resume.wait(PATIENCE), awaits=False)
+    receipts = [producer.enqueue("a", "x" * 700) for _ in range(4)]
+    assert not blocked.done()
+    resume.set()
+    with pytest.raises(ordo.QueueFullError):
+        producer.try_enqueue("a", "x" * 700)
+    ordo_client.admin.resume_interface("a")
+    last = producer.send("a", "x" * 700)
+    assert [*(receipt.result(PATIENCE).sequence for receipt in receipts), last.sequence] == [2, 3, 4, 5, 6]
+
+
 def test_clients_in_several_threads_log_no_errors(ordo_server, ordo_client, caplog):
     ordo_client.admin.create_interface("a")
 

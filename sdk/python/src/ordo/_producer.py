@@ -187,12 +187,13 @@ class Producer(Session[pb.IngestResponse]):
         self,
         interface: str,
         payload: Data,
-        message_id: UUID | None,
-        key: Data,
-        headers: Mapping[str, str] | None,
-        producer_sequence: int | None,
-        digest: bytes,
+        message_id: UUID | None = None,
+        key: Data = b"",
+        headers: Mapping[str, str] | None = None,
+        producer_sequence: int | None = None,
+        digest: bytes = b"",
     ) -> Entry:
+        """Validates and encodes a message. Any thread may call it."""
         self._cluster.check_process()
         values.to_name("interface", interface)
         random_id = message_id is None
@@ -215,8 +216,12 @@ class Producer(Session[pb.IngestResponse]):
         size = message.ByteSize()
         if size > values.BODY_BYTES_MAX:
             raise ValueError(f"payload: has {size} bytes with headers; a request allows {values.BODY_BYTES_MAX}")
-        receipt = asyncio.get_running_loop().create_future()
-        return Entry(message, message_id, size + _ENTRY_BYTES, len(headers) if headers else 0, receipt)
+        return Entry(message, message_id, size + _ENTRY_BYTES, len(headers) if headers else 0)
+
+    def _has_room(self, size: int) -> bool:
+        """True if the producer is running, and takes messages of this total size now. Any thread may call it."""
+        is_running = self._task is not None and not self._closed
+        return is_running and not self._in_line and self._queues.bytes + size <= self._queue_bytes_max
 
     def _fits(self, entry: Entry) -> bool:
         # A message that is larger than the queue goes alone.
@@ -259,6 +264,7 @@ class Producer(Session[pb.IngestResponse]):
             entry.size, entry.headers = entry.message.ByteSize() + _ENTRY_BYTES, len(entry.message.headers)
         if not self._queues.messages:
             self._changed.set()
+        entry.receipt = asyncio.get_running_loop().create_future()
         self._queues.push(interface, entry, time.monotonic())
         self._sendable.set()
         return entry.receipt

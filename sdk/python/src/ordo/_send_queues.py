@@ -49,7 +49,8 @@ class Entry:
     message_id: UUID
     size: int
     headers: int
-    receipt: asyncio.Future[Accepted]
+    receipt: asyncio.Future[Accepted] = field(init=False)
+    """Set when the message is queued."""
     in_doubt: bool = False
     """A stream ended before its answer, so it may have been accepted."""
     span: Span | None = None

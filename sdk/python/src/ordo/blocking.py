@@ -24,9 +24,10 @@ import ordo
 from ._client import on_termination
 from ._cluster import Cluster
 from ._consumer import DeliveryHandler
+from ._inbox import Inbox, OnQueued
 from ._producer import FLUSH_AFTER_ERROR
 from ._tasks import cancel, catch_exit
-from ._values import Duration, to_seconds
+from ._values import Data, Duration, to_seconds
 from ._worker import StageHandler
 
 if TYPE_CHECKING:
@@ -56,6 +57,7 @@ class _Loop:
         self._cluster = cluster
         self._lock = threading.Lock()
         self._closed = False
+        self.has_queued = False
         self.open_receipts = 0
         self.failed_receipts = 0
         self._start()
@@ -105,12 +107,15 @@ class _Loop:
         """Closes the client if messages are queued, and returns the number of those that are not accepted in time."""
 
         async def close() -> int:
+            # Only the loop can tell, after it has emptied the producers' inboxes.
+            if not self.open_receipts:
+                return 0
             before = self.failed_receipts
             with contextlib.suppress(ordo.OrdoError):
                 await self._cluster.close(timeout)
             return self.failed_receipts - before
 
-        return 0 if self.closed or not self.open_receipts else self.wait(close)
+        return 0 if self.closed or not self.has_queued else self.wait(close)
 
     def close(self) -> None:
         async def cancel_rest() -> None:
@@ -218,7 +223,7 @@ def _with_receipt[**P](
     """The same for a method that queues a message."""
 
     @functools.wraps(method)
-    def call(self: _Wrapper[Any], /, *args: P.args, **kwargs: P.kwargs) -> concurrent.futures.Future[ordo.Accepted]:
+    def call(self: Producer, /, *args: P.args, **kwargs: P.kwargs) -> concurrent.futures.Future[ordo.Accepted]:
         result: concurrent.futures.Future[ordo.Accepted] = concurrent.futures.Future()
         # A queued message cannot be taken back.
         result.set_running_or_notify_cancel()
@@ -231,12 +236,18 @@ def _with_receipt[**P](
                 self._loop.failed_receipts += 1
                 result.set_exception(receipt.exception())
 
-        async def enqueue() -> None:
-            queued: Any = method(self._inner, *args, **kwargs)
-            (await queued if inspect.iscoroutine(queued) else queued).add_done_callback(copy)
+        def follow(receipt: asyncio.Future[ordo.Accepted]) -> None:
+            receipt.add_done_callback(copy)
+            self._loop.has_queued = True
             self._loop.open_receipts += 1
 
-        self._loop.wait(enqueue)
+        async def enqueue() -> None:
+            queued: Any = method(self._inner, *args, **kwargs)
+            follow(await queued if inspect.iscoroutine(queued) else queued)
+
+        offer: Callable[..., bool] = self._offer
+        if not offer(follow, *args, **kwargs):
+            self._loop.wait(enqueue)
         return result
 
     return call
@@ -260,6 +271,13 @@ class _DeliveryDecorator(_Wrapper[Callable[[Any], object]]):
 
 class Producer(_Wrapper[ordo.Producer]):
     """See `ordo.Producer`. Receipts are `concurrent.futures.Future` objects."""
+
+    def __init__(self, loop: _Loop, inner: ordo.Producer) -> None:
+        super().__init__(loop, inner)
+        self._inbox = Inbox(inner, functools.partial(loop.submit, awaits=False))
+
+    def _offer(self, on_queued: OnQueued, /, interface: str, payload: Data, **options: Any) -> bool:
+        return self._inbox.offer(interface, self._inner._entry(interface, payload, **options), on_queued)
 
     send = _blocking(ordo.Producer.send)
     enqueue = _with_receipt(ordo.Producer.enqueue)
