@@ -200,7 +200,7 @@ async def listing(trial: Trial) -> None:
 # Each with the number of messages or interfaces in its large input.
 MEASUREMENTS: dict[str, tuple[Callable[[Trial], Awaitable[None]], int]] = {
     "python": (partial(python, "asyncio", "asyncio"), 50_000),
-    "blocking": (partial(python, "blocking", "blocking"), 5_000),
+    "blocking": (partial(python, "blocking", "blocking"), 30_000),
     "send": (partial(python, "send", "blocking `send`"), 2_000),
     "java": (java, 150_000),
     "http": (http, 15_000),
