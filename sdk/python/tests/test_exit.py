@@ -91,3 +91,18 @@ async def test_closing_the_client_raises_it_once(client: ordo.Client) -> None:
     with pytest.raises(SystemExit, match="7"):
         await client.close()
     await client.close()
+
+
+async def test_a_message_that_the_event_loop_has_not_seen_is_sent_at_the_exit(ordo_server, client):
+    program = """
+import time, ordo.blocking
+
+client = ordo.blocking.Client()
+producer = client.producer()
+producer.send("a", "first")
+client._loop.submit(lambda: time.sleep(0.2), awaits=False)
+producer.enqueue("a", "last")
+"""
+    await client.admin.create_interface("a")
+    subprocess.run([sys.executable, "-c", program], env=ordo_server.environment(), check=True, timeout=PATIENCE)
+    assert (await client.admin.get_interface("a")).last_sequence == 2

@@ -4,8 +4,10 @@ A thread that waited for the loop after each message would send each one in a fr
 """
 
 import asyncio
+import contextlib
 import contextvars
 import threading
+from collections import deque
 from collections.abc import Callable
 
 from ._producer import Producer
@@ -27,30 +29,43 @@ class Inbox:
     def __init__(self, producer: Producer, schedule: Callable[[Callable[[], None]], object]) -> None:
         self._producer = producer
         self._schedule = schedule
-        self._lock = threading.Lock()
-        self._messages: list[tuple[str, Entry, OnQueued, contextvars.Context]] = []
-        self._bytes = 0
+        # Only callers take it. A signal handler may wait for the loop while its thread holds the lock.
+        self._lock = threading.RLock()
+        self._messages: deque[tuple[str, Entry, OnQueued, contextvars.Context]] = deque()
+        self._is_scheduled = False
+        # Callers write one total and the loop writes the other.
+        self._offered_bytes = self._queued_bytes = 0
 
     def offer(self, interface: str, entry: Entry, on_queued: OnQueued) -> bool:
         """Takes the message, unless the caller has to wait for the loop. `on_queued` gets the receipt there."""
         with self._lock:
-            if len(self._messages) >= _MESSAGES_MAX or not self._producer._has_room(self._bytes + entry.size):
+            offered_bytes = self._offered_bytes + entry.size
+            if len(self._messages) >= _MESSAGES_MAX or not self._producer._has_room(offered_bytes - self._queued_bytes):
                 return False
-            if not self._messages:
-                self._schedule(self._empty)
             # The context has the caller's span.
             self._messages.append((interface, entry, on_queued, contextvars.copy_context()))
-            self._bytes += entry.size
+            if not self._is_scheduled:
+                try:
+                    self._is_scheduled = True
+                    self._schedule(self._empty)
+                except BaseException:
+                    self._is_scheduled = False
+                    with contextlib.suppress(IndexError):
+                        self._messages.pop()
+                    raise
+            self._offered_bytes = offered_bytes
             return True
 
     def _empty(self) -> None:
-        with self._lock:
-            for interface, entry, on_queued, context in self._messages:
-                try:
-                    receipt = context.run(self._producer._push, interface, entry)
-                except Exception as error:  # For example, another thread has closed the producer.
-                    receipt = asyncio.get_running_loop().create_future()
-                    receipt.set_exception(error)
-                on_queued(receipt)
-            self._messages.clear()
-            self._bytes = 0
+        # A message that arrives from now on schedules another call.
+        self._is_scheduled = False
+        for _ in range(len(self._messages)):
+            interface, entry, on_queued, context = self._messages.popleft()
+            size = entry.size
+            try:
+                receipt = context.run(self._producer._push, interface, entry)
+            except Exception as error:  # For example, another thread has closed the producer.
+                receipt = asyncio.get_running_loop().create_future()
+                receipt.set_exception(error)
+            self._queued_bytes += size
+            on_queued(receipt)

@@ -238,13 +238,13 @@ def _with_receipt[**P](
 
         def follow(receipt: asyncio.Future[ordo.Accepted]) -> None:
             receipt.add_done_callback(copy)
-            self._loop.has_queued = True
             self._loop.open_receipts += 1
 
         async def enqueue() -> None:
             queued: Any = method(self._inner, *args, **kwargs)
             follow(await queued if inspect.iscoroutine(queued) else queued)
 
+        self._loop.has_queued = True
         offer: Callable[..., bool] = self._offer
         if not offer(follow, *args, **kwargs):
             self._loop.wait(enqueue)
