@@ -58,7 +58,7 @@ const READERS_MAX: usize = 4;
 /// Limits of the state store.
 #[derive(Debug, Clone)]
 pub struct StoreOptions {
-    /// The capacity of the in-memory cache of recent payloads and headers, in bytes.
+    /// The capacity of the in-memory cache of payloads and headers, in bytes.
     pub cache_bytes_max: usize,
     /// The disk space that must remain free after receiving a snapshot, in bytes.
     pub disk_free_bytes_min: u64,

@@ -10,16 +10,13 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
 
 /// Prefetches into memory the message bodies that a stream is about to send, as many as fill a frame. `bodies` has each
-/// with the size of its payload. A later read on an async thread then does not wait for the disk, which would block all
+/// with its size. A later read on an async thread then does not wait for the disk, which would block all
 /// other tasks on that thread.
-pub(crate) async fn prefetch_bodies(
-    context: &Context,
-    bodies: impl IntoIterator<Item = (BodyLocation, u32)>,
-) {
+pub(crate) async fn prefetch_bodies(context: &Context, bodies: Vec<(BodyLocation, u32)>) {
     let mut bytes = 0;
-    let bodies = bodies.into_iter().map_while(|(place, payload_bytes)| {
+    let bodies = bodies.into_iter().map_while(|(place, body_bytes)| {
         let fits = bytes < FRAME_BYTES;
-        bytes += payload_bytes as usize;
+        bytes += body_bytes as usize;
         fits.then_some(place)
     });
     let bodies: Vec<_> = bodies.collect();

@@ -636,7 +636,7 @@ fn delivery(
         None => DeliveryContent::Message {
             body: contents.body,
             header_rows: contents.header_rows,
-            payload_bytes: contents.payload_bytes,
+            body_bytes: contents.payload_bytes + u32::from(contents.header_bytes),
             accepted_at: slot.accepted_at,
             redrive_of: slot.redrive_of().map_or(Sequence::ZERO, |key| key.sequence),
             corrects: interface.corrects(slot).unwrap_or_default(),

@@ -684,7 +684,7 @@ impl Dispatcher {
                 message_id: slot.message_id,
                 body: slot.body,
                 header_rows: slot.header_rows,
-                payload_bytes: slot.payload_bytes,
+                body_bytes: slot.payload_bytes + u32::from(slot.header_bytes),
                 lease_ms,
                 stage_generation: chains::generation(interface, slot.stage),
                 needs_evidence: interface.needs_evidence(state.level()),

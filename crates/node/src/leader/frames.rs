@@ -120,8 +120,8 @@ pub struct Assignment {
     pub body: BodyId,
     /// Bit set of the stored rows that hold the message's headers: bit i stands for row i.
     pub header_rows: u64,
-    /// The size of the payload, which bounds how many bodies a stream reads at once.
-    pub payload_bytes: u32,
+    /// The size of the payload and headers, which bounds how many bodies a stream reads at once.
+    pub body_bytes: u32,
     /// Length of the lease, in milliseconds.
     pub lease_ms: u32,
     /// The stage's generation, which counts its suspensions, resumptions and failed probes. A worker's `unavailable`
@@ -353,8 +353,8 @@ pub enum DeliveryContent {
         body: BodyId,
         /// Bit set of the stored rows that hold the message's headers: bit i stands for row i.
         header_rows: u64,
-        /// The size of the payload, which bounds how many bodies a stream reads at once.
-        payload_bytes: u32,
+        /// The size of the payload and headers, which bounds how many bodies a stream reads at once.
+        body_bytes: u32,
         /// When the message was accepted.
         accepted_at: WallTime,
         /// The sequence of the dead letter that this message redrives; 0 for none.

@@ -8,8 +8,9 @@ use crate::calls::convert::messages::{
     describe_dead_letter, describe_record, slot_to_proto, was_delivered,
 };
 use crate::calls::convert::results::{DestinationAtSequence, SlotOrRecord};
+use crate::calls::leadership::stopped;
 use crate::calls::response_size::shorten_history;
-use crate::calls::store::{prefetch_bodies, store_failed};
+use crate::calls::store::store_failed;
 use crate::context::Context;
 use crate::leader::LeaderView;
 use ordo_core::{
@@ -17,7 +18,7 @@ use ordo_core::{
     Header, Interface, InterfaceConfig, InterfaceId, MessageDetails, MessageId, Record, ReplyRow,
     Sequence, Slot, StageLists,
 };
-use ordo_storage::{BodyLocation, StateStore, StoreError};
+use ordo_storage::{StateStore, StoreError};
 use ordo_wire::convert::headers_to_proto;
 use ordo_wire::request::uuid_of;
 use ordo_wire::status::Failure;
@@ -457,15 +458,8 @@ async fn headers(
     if header_rows == 0 {
         return Ok(Some(Vec::new()));
     }
-    let place = BodyLocation {
-        interface,
-        body,
-        header_rows,
-    };
-    prefetch_bodies(context, [(place, 0)]).await;
-    let body = context
-        .store
-        .body(interface, body, header_rows)
-        .map_err(|error| store_failed(&error))?;
+    let body = context.read_store(move |store| store.body(interface, body, header_rows));
+    let body = body.await.ok_or_else(|| stopped(context))?;
+    let body = body.map_err(|error| store_failed(&error))?;
     Ok(body.map(|body| body.headers))
 }

@@ -326,7 +326,7 @@ impl DeliveryStreamTask {
                     DeliveryContent::Message {
                         body,
                         header_rows,
-                        payload_bytes,
+                        body_bytes,
                         ..
                     } => {
                         let place = BodyLocation {
@@ -334,7 +334,7 @@ impl DeliveryStreamTask {
                             body,
                             header_rows,
                         };
-                        Some((place, payload_bytes))
+                        Some((place, body_bytes))
                     }
                     DeliveryContent::Skip { .. } => None,
                 })
@@ -650,7 +650,7 @@ mod tests {
         let content = DeliveryContent::Message {
             body: BodyId::of(Sequence(4)).edited(5),
             header_rows: 1,
-            payload_bytes: 7,
+            body_bytes: 7,
             accepted_at: WallTime(6),
             redrive_of: Sequence(7),
             corrects: Sequence(8),

@@ -415,8 +415,8 @@ impl WorkStreamTask {
     /// Prefetches the message bodies for the next frame into memory.
     async fn prefetch_next_bodies(&self) {
         let next = self.assignments.iter().take(FRAME_ITEMS);
-        let bodies = next.map(|assignment| (body_of(assignment), assignment.payload_bytes));
-        prefetch_bodies(&self.stream.context, bodies.collect::<Vec<_>>()).await;
+        let bodies = next.map(|assignment| (body_of(assignment), assignment.body_bytes));
+        prefetch_bodies(&self.stream.context, bodies.collect()).await;
     }
 
     /// Builds the next response frame, up to the frame size limit. Bodies are read here, possibly long after their
@@ -599,7 +599,7 @@ mod tests {
             message_id: MessageId(Uuid::from_u128(7)),
             body: BodyId::of(Sequence(8)).edited(9),
             header_rows: 1,
-            payload_bytes: 7,
+            body_bytes: 7,
             lease_ms: 10,
             stage_generation: 11,
             needs_evidence: true,

@@ -106,26 +106,31 @@ impl StateStore {
             let rows = place.header_rows;
             (0..64 - rows.leading_zeros() as u8).filter(move |row| rows & (1 << row) != 0)
         };
-        let keys = places.iter().flat_map(|place| {
-            let payloads = place
-                .body
-                .payload_ids()
-                .map(|id| Key::Payload(place.interface, id));
-            let headers =
-                header_rows(place).map(|row| Key::Headers(place.interface, place.body, row));
-            payloads.into_iter().chain(headers)
+        let payloads = places
+            .iter()
+            .map(|place| Key::Payload(place.interface, place.body));
+        let headers = places.iter().flat_map(|place| {
+            header_rows(place).map(|row| Key::Headers(place.interface, place.body, row))
         });
-        let mut rows = self.get_many(keys)?.into_iter();
-        let bodies = places.iter().map(|place| {
-            let (current, original) = (rows.next()?, rows.next()?);
-            let headers: Vec<_> = header_rows(place).zip(&mut rows).collect();
+        let mut payloads = self.get_many(payloads.chain(headers))?;
+        let mut headers = payloads.split_off(places.len()).into_iter();
+        // Read an original only where it is the only copy, because it may be much larger than a stage's replacement.
+        let unreplaced = places
+            .iter()
+            .zip(&payloads)
+            .filter(|(_, payload)| payload.is_none());
+        let originals =
+            unreplaced.map(|(place, _)| Key::Payload(place.interface, place.body.original()));
+        let mut originals = self.get_many(originals)?.into_iter();
+        let bodies = places.iter().zip(payloads).map(|(place, payload)| {
+            let headers: Vec<_> = header_rows(place).zip(&mut headers).collect();
+            let Row::Payload(payload) = payload.or_else(|| originals.next()?)? else {
+                return None;
+            };
             let headers = headers.into_iter().map(|(row, stored)| match stored {
                 Some(Row::Headers(headers)) => Some((row, headers)),
                 _ => None,
             });
-            let Row::Payload(payload) = current.or(original)? else {
-                return None;
-            };
             let headers = headers.collect::<Option<_>>()?;
             Some(BodyRows { payload, headers })
         });
@@ -220,13 +225,13 @@ impl StateStore {
         })
     }
 
-    /// Enables or disables the cache of new message bodies. The cache starts enabled, but only a leader needs it, to
+    /// Enables or disables the cache of message bodies. The cache starts enabled, but only a leader needs it, to
     /// send bodies to clients.
     pub fn set_body_cache_enabled(&self, keeps: bool) {
         self.inner.cache.lock().set_enabled(keeps);
     }
 
-    /// Returns the cache of recent message bodies.
+    /// Returns the cache of message bodies.
     pub(crate) fn cache(&self) -> &Mutex<BodyCache> {
         &self.inner.cache
     }

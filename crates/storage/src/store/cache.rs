@@ -341,7 +341,7 @@ fn removed_by(mutation: &Mutation) -> Option<BodyKey> {
     match mutation {
         Mutation::Delete(Key::Payload(id, body)) => Some((*id, *body)),
         Mutation::Put(Key::Record(id, sequence), Row::Record(record)) => {
-            Some((*id, record.body.unwrap_or(BodyId::of(*sequence))))
+            Some((*id, record.body_of(*sequence)))
         }
         _ => None,
     }
